@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-// computing has a place for each TLS handshake that is using a core. A handshake costs the client nearly nothing, but
+// maxHandshakes returns how many TLS handshakes may use a core at the same time. A handshake costs the client nearly nothing, but
 // the server about a millisecond. This leaves half of the cores to queries, for any number of handshakes.
-var computing = make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2))
+func maxHandshakes() int { return max(1, runtime.GOMAXPROCS(0)/2) }
 
 var errBusy = errors.New("too many TLS handshakes")
 
@@ -18,6 +18,7 @@ var errBusy = errors.New("too many TLS handshakes")
 // read until the next one. Writes do not wait in between, because their data fit into the kernel's buffer.
 type shakingConn struct {
 	net.Conn
+	computing    chan struct{} // see Server
 	placed, done bool
 }
 
@@ -34,7 +35,7 @@ func (c *shakingConn) Read(b []byte) (int, error) {
 	late := time.NewTimer(messageTime)
 	defer late.Stop()
 	select {
-	case computing <- struct{}{}:
+	case c.computing <- struct{}{}:
 		c.placed = true
 		return n, nil
 	case <-late.C:
@@ -44,15 +45,15 @@ func (c *shakingConn) Read(b []byte) (int, error) {
 
 func (c *shakingConn) leave() {
 	if c.placed {
-		<-computing
+		<-c.computing
 		c.placed = false
 	}
 }
 
 // handshake makes the TLS handshake on a connection.
-func handshake(conn net.Conn, config *tls.Config) (*tls.Conn, error) {
-	c := &shakingConn{Conn: conn}
-	over := tls.Server(c, config)
+func (s *Server) handshake(conn net.Conn) (*tls.Conn, error) {
+	c := &shakingConn{Conn: conn, computing: s.computing}
+	over := tls.Server(c, s.tls)
 	defer func() {
 		c.leave()
 		c.done = true

@@ -45,7 +45,7 @@ func TestHandshakesTakeTurns(t *testing.T) {
 		}
 		readFramed(t, conn)
 	}
-	for range 2 * cap(computing) {
+	for range 2 * cap(s.computing) {
 		conn := connect()
 		if err := tls.Client(mute{conn}, config).Handshake(); err == nil {
 			t.Fatal("a client that hears nothing is content")
@@ -57,8 +57,8 @@ func TestHandshakesTakeTurns(t *testing.T) {
 	ask()
 
 	// While other handshakes compute, a new one waits, but queries do not.
-	for range cap(computing) {
-		computing <- struct{}{}
+	for range cap(s.computing) {
+		s.computing <- struct{}{}
 	}
 	waiting := connect()
 	done := make(chan error, 1)
@@ -73,16 +73,16 @@ func TestHandshakesTakeTurns(t *testing.T) {
 		t.Errorf("a handshake without a place: %v", err)
 	default:
 	}
-	for range cap(computing) {
-		<-computing
+	for range cap(s.computing) {
+		<-s.computing
 	}
 	if err := <-done; err != nil {
 		t.Error(err)
 	}
 	ask()
-	for end := time.Now().Add(patience); len(computing) > 0; time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(patience); len(s.computing) > 0; time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatalf("%d places are taken by nobody", len(computing))
+			t.Fatalf("%d places are taken by nobody", len(s.computing))
 		}
 	}
 }

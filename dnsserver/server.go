@@ -75,6 +75,7 @@ type Server struct {
 	notifier  *notifier
 	refresher *zoneRefresher
 	transfers *keyedSemaphore // outgoing transfers in progress
+	computing chan struct{}   // has a place for each TLS handshake that is using a core
 	tcpMeters [4]lockedMeter  // connections come and go, so they share a few meters
 }
 
@@ -108,6 +109,7 @@ func Listen(o Options) (*Server, error) {
 	s.notifier, s.refresher = newNotifier(s), newZoneRefresher(s)
 	s.notified = s.refresher.notified
 	s.journals.Store(&journals{})
+	s.computing = make(chan struct{}, maxHandshakes())
 	s.tls = &tls.Config{
 		MinVersion: tls.VersionTLS12, NextProtos: []string{"dot"}, // RFC 7858, section 3.1; RFC 9325
 		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return s.settings().certificate() },

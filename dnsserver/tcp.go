@@ -184,7 +184,7 @@ func (l *tcpListener) greet(c *tcpConn) bool {
 	if l.deadline(c, messageTime) != nil {
 		return false
 	}
-	conn, err := handshake(c.tcp, l.s.tls)
+	conn, err := l.s.handshake(c.tcp)
 	if err != nil {
 		l.s.drop(noHandshake)
 		return false
