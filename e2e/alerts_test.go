@@ -164,7 +164,7 @@ func TestAlerts(t *testing.T) {
 		{"a zone has expired", map[string]string{`ns1 nearcast_zone_serial{zone="geo."}`: "_", `ns1 nearcast_zone_unserved{zone="geo."}`: "1"},
 			"NearcastZoneUnserved", "instance=ns1 zone=geo.", "ns1 has no valid copy of the zone geo."},
 		{"a region is overloaded", map[string]string{`nearcast_region_load{region="eu"}`: "150"}, "NearcastRegionOverloaded", "region=eu", "eu has more load than its capacity"},
-		{"a region is full", map[string]string{`nearcast_region_overflow_ratio{region="eu"}`: "0.2"}, "NearcastRegionFull", "region=eu", "eu is full, so some of its clients get another region"},
+		{"a region is full", map[string]string{`nearcast_region_overflow_ratio{region="eu",clients="own"}`: "0.2"}, "NearcastRegionFull", "region=eu", "eu is full, so some of its clients get another region"},
 		{"the load of a region cannot be read", map[string]string{`nearcast_region_load_stale{region="eu"}`: "1"}, "NearcastLoadUnknown", "region=eu", "The agents of eu cannot read its load"},
 		{"a region fails, with its load source", both(inState("eu", "down", "www.", "api."), map[string]string{`nearcast_region_load_stale{region="eu"}`: "1"}),
 			"NearcastRegionOut", "region=eu", "eu fails, and gets no clients"},

@@ -23,6 +23,7 @@ type demands struct {
 	number uint64                // of the last message of this director
 	told   map[string]toldDemand // the last message of each director
 	moved  float64               // see health.Demand: of an agent
+	saved  health.Overflow       // from the state file; it never changes
 }
 
 // A toldDemand is the last message of a director.
@@ -57,6 +58,9 @@ func (m *Mesh) Demand() (d health.Demand, ok bool) {
 	}
 	return told.Demand.Demand, true
 }
+
+// SavedOverflow returns which clients this agent's region passed on when the agent's last process ended.
+func (m *Mesh) SavedOverflow() health.Overflow { return m.loop.demands.saved }
 
 // sendDemand sends the demand for each region to its agents.
 func (c *eventLoop) sendDemand() {
@@ -140,9 +144,9 @@ func (s *demands) sum(now time.Time) *toldDemand {
 	for _, d := range s.told {
 		part := s.partOf(d)
 		all.Share += part * d.Share
-		all.Most += part * d.Most
-		all.Least += part * d.Least
-		all.Passed += part * d.Passed
+		all.Guests += part * d.Guests
+		all.Own += part * d.Own
+		all.Passed += health.Overflow(part) * d.Passed
 		all.Total += part * d.Total
 		all.Level += part * d.Level
 	}

@@ -17,7 +17,7 @@ func Test_agents_get_the_demand_for_their_region(t *testing.T) {
 		t.Fatal("the agent knows a demand that nobody told")
 	}
 	tell := func(d *node, queries, share float64) {
-		d.TellDemand(queries, map[string]health.Demand{"a": {Share: 0.9, Most: 0.9}, "b": {Share: share, Most: share}})
+		d.TellDemand(queries, map[string]health.Demand{"a": {Share: 0.9}, "b": {Share: share}})
 	}
 	eventually := func(share float64) {
 		t.Helper()
@@ -31,8 +31,8 @@ func Test_agents_get_the_demand_for_their_region(t *testing.T) {
 	tell(d2, 300, 0.1)
 	eventually(0.2)
 
-	old := wire.EncodeDemand(&wire.Demand{Director: "d1", Region: "b", Number: 1, Queries: 100, Demand: health.Demand{Share: 1, Most: 1}}, d1.o.Identity)
-	forged := wire.EncodeDemand(&wire.Demand{Director: "d1", Region: "b", Number: wire.MaxIncarnation(), Queries: 100, Demand: health.Demand{Share: 1, Most: 1}}, x.ofA)
+	old := wire.EncodeDemand(&wire.Demand{Director: "d1", Region: "b", Number: 1, Queries: 100, Demand: health.Demand{Share: 1}}, d1.o.Identity)
+	forged := wire.EncodeDemand(&wire.Demand{Director: "d1", Region: "b", Number: wire.MaxIncarnation(), Queries: 100, Demand: health.Demand{Share: 1}}, x.ofA)
 	x.sendPacket(append([]byte{messageUser}, old...), b)
 	x.sendPacket(append([]byte{messageUser}, forged...), b)
 	b.eventually("that the forged message was refused", func(*view.View) bool { return b.Stats().Forged > 0 })
@@ -94,5 +94,22 @@ func TestADemandGetsOld(t *testing.T) {
 		if _, ok := m.Demand(); ok != (age < demandAge) {
 			t.Errorf("after %v: %v", age, ok)
 		}
+	}
+}
+
+func Test_an_agent_keeps_its_decision_on_disk(t *testing.T) {
+	t.Parallel()
+	o := agentIn("a")
+	o.Disk = folder(t.TempDir())
+	a, full := begin(t, o, nil), statusOf(health.Up, "a")
+	full.Overflow = health.AllGuests.Encode()
+	a.Publish(full)
+	a.eventually("the decision in the state file", func(*view.View) bool {
+		saved, err := readNodeState(o.Disk)
+		return err == nil && saved.Overflow == full.Overflow
+	})
+	a.kill()
+	if got := a.again(nil).SavedOverflow(); got != health.AllGuests {
+		t.Errorf("after a crash, the agent has the overflow %v, want %v", got, health.AllGuests)
 	}
 }

@@ -197,7 +197,7 @@ func newEventLoop(o Options, past nodeState) *eventLoop {
 		},
 		keys:      keyState{box: box, private: private, offer: keyOffer{lacking: make(map[string]memberlist.Node)}},
 		witnesses: witnessing{changed: make(chan struct{}, 1), until: make(map[health.EndpointID]time.Time)},
-		demands:   demands{told: make(map[string]toldDemand)},
+		demands:   demands{told: make(map[string]toldDemand), saved: health.DecodeOverflow(past.Overflow)},
 		limits:    signatureLimits{wasted: newTally[string](mergePause), reports: newTally[source](time.Second)},
 		saving:    saving{writer: newStateWriter(o.Disk, o.Log)},
 		asked:     askedNodes{shared: make(map[string]time.Time)},

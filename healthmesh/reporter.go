@@ -88,7 +88,8 @@ func (c *eventLoop) updateStatus(s health.Status, now time.Time) (news bool) {
 		c.own.relief = relief{began: now, most: make(map[health.EndpointID]uint16)}
 	}
 	news = news || c.own.status == nil || len(s.Endpoints) != len(before.Endpoints) || s.Suppressed != before.Suppressed ||
-		s.Capacity != before.Capacity || s.Load != before.Load || s.HasLoad != before.HasLoad || s.LoadStale != before.LoadStale || s.Free != before.Free || s.Overflow != before.Overflow
+		s.Capacity != before.Capacity || s.Load != before.Load || s.HasLoad != before.HasLoad || s.LoadStale != before.LoadStale || s.Free != before.Free || s.Overflow != before.Overflow || s.Expected != before.Expected
+	c.saving.due = c.saving.due || s.Overflow != before.Overflow
 	c.own.status = &s
 	return news
 }

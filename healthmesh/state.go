@@ -45,6 +45,7 @@ type nodeState struct {
 	CardNumber  uint64                      `json:"card_number"` // of this node's last card. Others ignore a card with a lower one, and a clock can go back
 	Regions     map[string]view.SavedRegion `json:"regions"`
 	Starts      view.Starts                 `json:"starts,omitempty"`
+	Overflow    uint16                      `json:"overflow,omitempty"` // of an agent: see health.Status
 	Peers       []savedPeer                 `json:"peers"`
 	Numbers     []wire.AgentNumber          `json:"numbers,omitempty"`     // of agents
 	Ring        []byte                      `json:"ring,omitempty"`        // the mesh's keys, signed; absent before the first change at run time
@@ -255,6 +256,9 @@ func (c *eventLoop) save(done chan error) {
 	m := nodeState{Incarnation: c.own.number.Incarnation, Signer: c.o.Identity.KeyID(), CardNumber: c.membership.cardNumber, Peers: c.membership.peers.saved(c.membership.nodes, c.membership.proofs, time.Now()), Numbers: c.reports.table.Numbers(), KeyFile: c.keys.file}
 	if c.keys.latest != nil {
 		m.Ring, m.RingListed = c.keys.latest.raw, c.keys.listed
+	}
+	if c.own.status != nil {
+		m.Overflow = c.own.status.Overflow
 	}
 	m.Regions, m.Starts = view.SaveRegions(c.reports.shown.Regions), c.published.view.Load().Starts
 	c.saving.last, c.saving.due = time.Now(), false

@@ -58,7 +58,7 @@ func TestAdmittedShares(t *testing.T) {
 		{"all of a chain refuse all", service("failover", "us-east", "eu-west"), "us-east up shed=1, eu-west up shed=1", shares{"us-east": 1}},
 		{"nobody else is up", service("failover", "us-east", "eu-west"), "us-east up shed=1, eu-west down", shares{"us-east": 1}},
 		{"fail open refuses none", service("failover", "us-east", "eu-west"), "us-east down shed=0.5, eu-west down", shares{"us-east": 1}},
-		{"four groups at most", service("failover", "us-east", "us-west", "eu-west", "eu-mid", "ap-south"), "us-east up shed=1, us-west up shed=1, eu-west up shed=1, eu-mid up shed=0.5, ap-south up", shares{"us-east": 0.5, "eu-mid": 0.5}},
+		{"a long chain", service("failover", "us-east", "us-west", "eu-west", "eu-mid", "ap-south"), "us-east up shed=1, us-west up shed=1, eu-west up shed=1, eu-mid up shed=0.5, ap-south up", shares{"ap-south": 0.5, "eu-mid": 0.5}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			set := loadSet(t, tt.service)

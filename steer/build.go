@@ -122,7 +122,7 @@ func (s *Snapshot) newChoice(svc *zones.Service, c priorityGroups, f family) cho
 		if svc.Answers > 1 { // all records of one name and type need the same TTL (RFC 2181, section 5.2)
 			b.ttl = shortest
 		}
-		ch.options[i] = option{s.Rankings.services[svc.Index].seeds[j], b.weight, c.admits(&b), s.recordsOf(svc, j, &b, c.failOpen, f)}
+		ch.options[i] = option{s.Rankings.services[svc.Index].seeds[j], b.weight, c.admits(i, &b), s.recordsOf(svc, j, &b, c.failOpen, f)}
 	}
 	if slices.ContainsFunc(ch.options, func(o option) bool { return o.set == nil }) {
 		ch.negative = denial(svc, shortest)
@@ -130,12 +130,12 @@ func (s *Snapshot) newChoice(svc *zones.Service, c priorityGroups, f family) cho
 	return ch
 }
 
-// admits returns the part of its networks that a member of the groups accepts.
-func (c priorityGroups) admits(b *memberState) float64 {
+// admits returns the part of its networks that the member at a position accepts.
+func (c priorityGroups) admits(at int, b *memberState) float64 {
 	if c.failOpen {
 		return 1
 	}
-	return b.admit
+	return b.admits(c.areGuests(at))
 }
 
 // denial returns the SOA for a type that the regions of an answer do not have. Other regions may have it, so the SOA's TTL is not longer than ttl, the shortest

@@ -25,7 +25,7 @@ func (s *Snapshot) cause(v *view.View, svc *zones.Service, j int) string {
 	if r.Order != nil && order == nil {
 		parts = append(parts, barred(svc, r.Order))
 	}
-	if b := &s.members[svc.Index][j]; b.admit < b.allowed {
+	if b := &s.members[svc.Index][j]; b.overflow > 0 && b.allowed > 0 {
 		parts = append(parts, overflowCause(v, r))
 	}
 	if started := startOf(svc, s.regionName(svc, uint16(j)), v); started == 0 {
@@ -49,16 +49,28 @@ func (s *Snapshot) cause(v *view.View, svc *zones.Service, j int) string {
 // overflowCause says why a region passes on clients. It names the load that the agents expect if this is higher than the present one: they do not wait until the region has
 // too much load.
 func overflowCause(v *view.View, r *view.Region) string {
-	passes := fmt.Sprintf("passes on %.0f %% of its clients", 100*r.Overflow)
+	passes := "passes on " + PassedOn(r.Overflow)
 	switch {
+	case !r.HasLoad && r.Expected > 0:
+		return fmt.Sprintf("its load cannot be read. The agents expect a load of %s, so it %s", Amount(r.Expected), passes)
 	case !r.HasLoad && v.Freeze != nil:
 		return "was full when it last reported a load, so it still " + passes
 	case !r.HasLoad:
 		return fmt.Sprintf("was full when it last reported a load, so it still %s, for up to %.0f minutes", passes, view.OverflowKept.Minutes())
+	case r.Overflow <= health.AllGuests:
+		return passes + ", to limit its load"
 	case r.Expected > r.Load:
 		return fmt.Sprintf("full, because a load of %s is expected, so it %s", Amount(r.Expected), passes)
 	}
 	return "full, so it " + passes
+}
+
+// PassedOn names the clients that a region passes on.
+func PassedOn(o health.Overflow) string {
+	if o > 0 && o <= health.AllGuests {
+		return fmt.Sprintf("%.0f %% of the clients that come from other regions", 100*o.Guests())
+	}
+	return fmt.Sprintf("%.0f %% of its clients", 100*o.Own())
 }
 
 // keptWhy says why the guard keeps a member in the answers of a family.

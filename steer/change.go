@@ -140,7 +140,7 @@ func (b memberState) best(svc *zones.Service) State {
 
 // word returns the best state, or "partly up" if an up member refuses some of its clients.
 func (b memberState) word(svc *zones.Service) string {
-	if state := b.best(svc); state != Up || b.admit == 1 {
+	if state := b.best(svc); state != Up || b.admits(false) == 1 {
 		return state.String()
 	}
 	return "partly up"

@@ -9,9 +9,9 @@ import (
 	"github.com/nearcast/nearcast/zones"
 )
 
-// maxGroups is the most groups in the order of priority. A fifth group would be even farther away, and would not carry what four
-// groups refuse. Each additional group also makes more classes of networks.
-const maxGroups = 4
+// maxGroups is the most groups in the order of priority. If all regions are full, the clients of a failed region must reach distant regions, too. But each
+// additional group makes more classes of networks.
+const maxGroups = 8
 
 // A priorityGroups lists the regions that answer, in groups. The first group is the nearest one. If all of its regions may
 // refuse a network, the next groups in rank order follow, until a group has a region that refuses none.
@@ -20,12 +20,20 @@ type priorityGroups struct {
 	ends     []int    // where each group ends in members; at least one
 	tier     State    // of all members that are not Kept: Up, Unknown or Waiting; Down if the service fails open
 	failOpen bool     // no region of the ranking is up, so all of them answer, or the last resort
+	// displaced says that the clients are guests even in the first group. It is set only if a member of this group is full, so that other networks can be merged.
+	displaced bool
 	// lastResort answers in place of the regions. Then members has only LastResort.
 	lastResort *zones.Member
 }
 
 // nearest returns the members of the first group.
 func (c priorityGroups) nearest() []uint16 { return c.members[:c.ends[0]] }
+
+// areGuests tells if the clients are guests of the member at a position in members.
+func (c priorityGroups) areGuests(at int) bool { return c.displaced || at >= c.ends[0] }
+
+// preferred returns the members for which the clients of a ranking are own clients: the first group, whatever its state is. For all other members, they are guests.
+func preferred(r geo.Ranking) []uint16 { return r.Order[:r.Reach[0]+1] }
 
 // tierOf returns the best state in which the given members can answer: Up, else Unknown, or else Waiting. If no member has one of these states,
 // the service fails open.
@@ -81,7 +89,7 @@ func choose(svc *zones.Service, r geo.Ranking, all []memberState, f family) prio
 		}
 	}
 	for at := 0; at < len(r.Order) && len(c.ends) < maxGroups; {
-		first, next := len(c.members), int(r.Reach[at])+1
+		first, next, guests := len(c.members), int(r.Reach[at])+1, at > 0
 		for _, j := range r.Order[at:next] {
 			if live(j) {
 				c.members = append(c.members, j)
@@ -91,8 +99,11 @@ func choose(svc *zones.Service, r geo.Ranking, all []memberState, f family) prio
 		if len(c.members) == first {
 			continue
 		}
+		if first == 0 && guests {
+			c.displaced = slices.ContainsFunc(c.members, func(j uint16) bool { return all[j].overflow > 0 })
+		}
 		c.ends = append(c.ends, len(c.members))
-		if failOpen || slices.ContainsFunc(c.members[first:], func(j uint16) bool { return all[j].admit == 1 }) {
+		if failOpen || slices.ContainsFunc(c.members[first:], func(j uint16) bool { return all[j].admits(guests) == 1 }) {
 			break
 		}
 	}
@@ -122,8 +133,11 @@ func classKeyOf(svc *zones.Service, r *ranked, all []memberState, f family) (key
 		if all[j].state[f] == Waiting || all[j].left != 0 {
 			return classKey{}, false
 		}
-		if states[j] = byte(all[j].state[f]) << 1; all[j].admit == 1 {
-			states[j]++
+		states[j] = byte(all[j].state[f])
+		for _, bit := range [...]bool{all[j].admits(false) == 1, all[j].overflow > 0} {
+			if states[j] <<= 1; bit {
+				states[j]++
+			}
 		}
 	}
 	return classKey{r.network, string(states)}, true
@@ -135,12 +149,13 @@ func classify(svc *zones.Service, rankings []geo.Ranking, all []memberState, f f
 	class = make([]uint32, len(rankings))
 	type key struct {
 		groups     string
+		displaced  bool
 		lastResort *zones.Member
 	}
 	known := map[key]uint32{}
 	for i, r := range rankings {
 		c := choose(svc, r, all, f)
-		k := key{c.sort(), c.lastResort}
+		k := key{c.sort(), c.displaced, c.lastResort}
 		n, ok := known[k]
 		if !ok {
 			n = uint32(len(classes))

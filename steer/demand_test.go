@@ -30,7 +30,7 @@ func TestDemands(t *testing.T) {
 		var running sync.WaitGroup
 		running.Go(func() { k.Run(ctx) })
 		defer func() { cancel(); running.Wait() }()
-		if got := k.Snapshot().Demands(mesh.View(), nil, time.Now()); got != nil {
+		if got := new(steer.DemandMeter).Demands(k.Snapshot(), mesh.View(), time.Now()); got != nil {
 			t.Errorf("without clients: %v", got)
 		}
 		eu := 0.0 // the part of the clients that is nearer to eu-west
@@ -47,19 +47,19 @@ func TestDemands(t *testing.T) {
 			view           string
 			usEast, euWest health.Demand
 		}{
-			{up, health.Demand{Share: 1 - eu, Most: 1 - eu, Total: 250, Level: 0.5}, health.Demand{Share: eu, Most: eu, Total: 250, Level: 0.5}},
-			{"us-east up load=240, eu-west up load=160 overflow=0.5", health.Demand{Share: 1 - eu/2, Most: 1 - eu/2, Total: 400, Level: 0.8}, health.Demand{Share: eu / 2, Most: eu, Passed: 0.5, Total: 400, Level: 0.8}},
-			{"us-east unreachable, eu-west up load=100", health.Demand{}, health.Demand{Share: 1, Most: 1, Least: 1}},
+			{up, health.Demand{Share: 1 - eu, Movable: health.Movable{Own: 1 - eu}, Total: 250, Level: 0.65}, health.Demand{Share: eu, Movable: health.Movable{Own: eu}, Total: 250, Level: 0.65}},
+			{"us-east up load=240, eu-west up load=160 overflow=0.5", health.Demand{Share: 1 - eu/2, Movable: health.Movable{Own: 1 - eu, Guests: eu / 2}, Total: 400, Level: 0.8}, health.Demand{Share: eu / 2, Movable: health.Movable{Own: eu}, Passed: health.AllGuests + 0.5, Total: 400, Level: 0.8}},
+			{"us-east unreachable, eu-west up load=100", health.Demand{}, health.Demand{Share: 1}},
 		} {
 			mesh.view.Store(viewOf(t, set, c.view))
 			if err := k.Follow(ctx); err != nil {
 				t.Fatal(err)
 			}
-			got := k.Snapshot().Demands(mesh.View(), nil, time.Now())
+			got := new(steer.DemandMeter).Demands(k.Snapshot(), mesh.View(), time.Now())
 			for region, want := range map[string]health.Demand{"us-east": c.usEast, "eu-west": c.euWest} {
 				d := got[region]
 				for name, pair := range map[string][2]float64{
-					"share": {d.Share, want.Share}, "most": {d.Most, want.Most}, "least": {d.Least, want.Least}, "passed": {d.Passed, want.Passed}, "level": {d.Level, want.Level}, "total": {d.Total / 1000, want.Total / 1000},
+					"share": {d.Share, want.Share}, "own": {d.Own, want.Own}, "guests": {d.Guests, want.Guests}, "passed": {d.Passed.Own(), want.Passed.Own()}, "level": {d.Level, want.Level}, "total": {d.Total / 1000, want.Total / 1000},
 				} {
 					if math.Abs(pair[0]-pair[1]) > 0.06 {
 						t.Errorf("%s: %s has %s %.2f, want %.2f", c.view, region, name, pair[0], pair[1])
@@ -68,7 +68,7 @@ func TestDemands(t *testing.T) {
 			}
 		}
 		time.Sleep(10 * time.Minute)
-		if got := k.Snapshot().Demands(mesh.View(), nil, time.Now()); got != nil {
+		if got := new(steer.DemandMeter).Demands(k.Snapshot(), mesh.View(), time.Now()); got != nil {
 			t.Errorf("after ten minutes without clients: %v", got)
 		}
 	})
@@ -85,8 +85,8 @@ func Test_one_region_cannot_say_that_all_are_full(t *testing.T) {
 	}
 	for _, claims := range []string{"load=100", "live=1000 load=1000"} {
 		v := viewOf(t, set, "us-east up load=100, eu-west up load=200, ap-south up "+claims)
-		const level = 400. / 600 // the load of all regions, divided by their capacity
-		if got := s.Demands(v, nil, time.Now())["eu-west"].Level; math.Abs(got-level) > 0.01 {
+		const level = 100./300 + 0.15 // a little more than us-east has
+		if got := new(steer.DemandMeter).Demands(s, v, time.Now())["eu-west"].Level; math.Abs(got-level) > 0.01 {
 			t.Errorf("%s: all regions use %.2f of their capacity, want %.2f", claims, got, level)
 		}
 	}
@@ -114,6 +114,7 @@ func TestWhyClientsArePassedOn(t *testing.T) {
 	}{
 		{250, 240, false, "full, so it passes on 25 % of its clients; checks succeed"},
 		{60, 240, false, "full, because a load of 240 is expected, so it passes on 25 % of its clients; checks succeed"},
+		{-1, 240, false, "its load cannot be read. The agents expect a load of 240, so it passes on 25 % of its clients; checks succeed"},
 		{-1, 0, false, "was full when it last reported a load, so it still passes on 25 % of its clients, for up to 10 minutes; checks succeed"},
 		{-1, 0, true, "was full when it last reported a load, so it still passes on 25 % of its clients; checks succeed (frozen at d1)"},
 	} {
@@ -156,6 +157,29 @@ func TestNobodyPassesClientsOnToARegionThatFails(t *testing.T) {
 		}
 		if got[1] > 0 || (got[2] > 20) != (len(regions) == 3) || got[0] < 20 {
 			t.Errorf("%v get %d, %d and %d networks", regions, got[0], got[1], got[2])
+		}
+	}
+}
+
+// A region that passes on guests keeps all of its own clients. Guests are the clients of a region that is full, or has failed.
+func TestOwnClientsStay(t *testing.T) {
+	set := loadSet(t, service("nearest", "eu-west", "us-east", "us-west"))
+	const euWest, usEast = 0, 1
+	usual := build(t, set, "eu-west up, us-east up, us-west up")
+	for _, neighbour := range []string{"eu-west unreachable", "eu-west up overflow=1"} {
+		s := build(t, set, neighbour+", us-east up guests=0.75, us-west up")
+		var clients, inUSEast [3]float64 // by their usual region
+		for block := range 1024 {
+			for _, first := range []int{84, 24} { // a German network, and one in the United States
+				c := client(fmt.Sprintf("%d.%d.%d.1", first, 128+block/16, block%16*16))
+				home := usual.Pick(set.Services[0], dns.TypeA, c, time.Now()).Members[0]
+				if clients[home]++; s.Pick(set.Services[0], dns.TypeA, c, time.Now()).Members[0] == usEast {
+					inUSEast[home]++
+				}
+			}
+		}
+		if own, guests := inUSEast[usEast]/clients[usEast], inUSEast[euWest]/clients[euWest]; own != 1 || math.Abs(guests-0.25) > 0.05 {
+			t.Errorf("%s: us-east gets %.2f of its own clients and %.2f of those of eu-west, want all and a quarter", neighbour, own, guests)
 		}
 	}
 }

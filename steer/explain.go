@@ -168,7 +168,7 @@ func (x *explainer) reason(j uint16, state State) string {
 // refuses tells if a member of the groups refuses the client. It uses the same hash as Pick.
 func (x *explainer) refuses(j uint16) bool {
 	network, _ := shareNetwork(x.client.Addr)
-	return len(x.choice.members) > 1 && refuses(network, x.Rankings.services[x.svc.Index].seeds[j], x.choice.priorityGroups.admits(&x.members[x.svc.Index][j]))
+	return len(x.choice.members) > 1 && x.choice.options[slices.Index(x.choice.members, j)].refuses(network)
 }
 
 // String returns the record type of the family.

@@ -143,8 +143,10 @@ func region(t failer, set *zones.Set, name, state string, more []string) *view.R
 			r.Capacity = x
 		case "free":
 			r.Free = x
-		case "overflow":
-			r.Overflow = x
+		case "overflow", "guests": // the part of its own clients, or of its guests, that the region passes on
+			if r.Overflow = health.Overflow(x); key == "overflow" {
+				r.Overflow += health.AllGuests
+			}
 			for i := range set.Regions {
 				set.Regions[i].PassesOn = true
 			}

@@ -16,7 +16,7 @@ import (
 
 const (
 	settleRounds = 200   // enough for a chain of 64 regions, in which each one passes clients on to the next one
-	settled      = 0.001 // a smaller change of the part that a region keeps is none
+	settled      = 0.001 // a smaller change of an overflow is none
 )
 
 // A cohort is a part of a service's clients. All of them can get the same regions, in the same order.
@@ -32,20 +32,21 @@ type candidate struct {
 	region  int
 	weight  float64
 	allowed float64 // see memberState
+	guests  bool    // the clients prefer another region
 	keeps   bool    // the region passes on no clients of this service
 }
 
 // A balance is the load of all regions, by position in Set.Regions.
 type balance struct {
-	regions []zones.Region
-	cohorts []cohort
-	sets    [][]int   // of regions that the same clients can get
-	kept    []float64 // the part of its clients that the region keeps, 0 to 1
-	load    []float64
+	regions  []zones.Region
+	cohorts  []cohort
+	sets     [][]int // of regions that the same clients can get
+	overflow []health.Overflow
+	load     []float64
 }
 
 func newBalance(regions []zones.Region) *balance {
-	return &balance{regions: regions, kept: slices.Repeat([]float64{1}, len(regions)), load: make([]float64, len(regions))}
+	return &balance{regions: regions, overflow: make([]health.Overflow, len(regions)), load: make([]float64, len(regions))}
 }
 
 // usualRegions returns the regions that clients get if all regions work, by ranking: the part of the clients that gets each one, by position in Service.Members.
@@ -113,7 +114,7 @@ func candidates(svc *zones.Service, g priorityGroups, states []memberState, usua
 		var first, others []candidate
 		for _, j := range g.members[lo:hi] {
 			s := &states[j]
-			c := candidate{region: svc.Members[j].Region, weight: usualWeight(svc, j), allowed: s.allowed, keeps: s.admit == s.allowed}
+			c := candidate{region: svc.Members[j].Region, weight: usualWeight(svc, j), allowed: s.allowed, guests: g.areGuests(lo), keeps: s.overflow == 0}
 			if g.failOpen {
 				c.allowed, c.keeps = 1, true
 			}
@@ -162,11 +163,18 @@ func (b *balance) spread(c *cohort, f func(to *candidate, load float64, forced b
 	}
 }
 
-func (b *balance) accepted(c *candidate) float64 {
-	if c.keeps {
-		return c.allowed
+func (b *balance) accepted(c *candidate) float64 { return c.allowed * b.kept(c) }
+
+// kept returns the part of a cohort that a region does not pass on. It is never quite 0, so that settle can still compute how many clients ask for the region.
+func (b *balance) kept(c *candidate) float64 {
+	const nearlyNone = 1e-9
+	switch {
+	case c.keeps:
+		return 1
+	case c.guests:
+		return max(1-b.overflow[c.region].Guests(), nearlyNone)
 	}
-	return c.allowed * b.kept[c.region]
+	return 1 - b.overflow[c.region].Own()
 }
 
 // settle lets full regions pass on clients until nothing changes any more.
@@ -174,29 +182,32 @@ func (b *balance) settle() {
 	n := len(b.regions)
 	levels := make([]float64, len(b.sets)) // the load of the regions of each set, divided by their capacity
 	for range settleRounds {
-		movable, forced, level := make([]float64, n), make([]float64, n), make([]float64, n)
+		movable, level := make([]health.Movable, n), make([]float64, n)
+		clear(b.load)
 		for i := range b.cohorts {
 			c := &b.cohorts[i]
-			b.spread(c, func(to *candidate, load float64, must bool) {
-				if must || to.keeps {
-					forced[to.region] += load
+			b.spread(c, func(to *candidate, load float64, forced bool) {
+				if b.load[to.region] += load; forced || to.keeps {
 					return
 				}
-				all := load / b.kept[to.region] // if the region passed on no clients
-				movable[to.region] += all
+				all := load / b.kept(to) // if the region passed on no clients
+				if to.guests {
+					movable[to.region].Guests += all
+				} else {
+					movable[to.region].Own += all
+				}
 				level[to.region] += all * levels[c.set]
 			})
 		}
 		changed := 0.0
 		for i, r := range b.regions {
-			b.load[i] = forced[i] + b.kept[i]*movable[i]
-			if movable[i] == 0 {
-				continue
+			m, was := movable[i], b.overflow[i]
+			room := r.Capacity
+			if all := m.Guests + m.Own; all > 0 {
+				room *= health.AllowedUse(r.TargetLoad, level[i]/all)
 			}
-			room := health.AllowedUse(r.TargetLoad, level[i]/movable[i])*r.Capacity - forced[i]
-			kept := min(max(room/movable[i], 1-health.MostPassedOn), 1)
-			changed = max(changed, math.Abs(kept-b.kept[i]))
-			b.kept[i] = kept
+			b.overflow[i] = m.ToPassOn(m.PassedOn(was) + b.load[i] - room)
+			changed = max(changed, math.Abs(float64(b.overflow[i]-was)))
 		}
 		for i, set := range b.sets {
 			levels[i] = b.levelOf(set)
@@ -208,13 +219,12 @@ func (b *balance) settle() {
 }
 
 func (b *balance) levelOf(set []int) float64 {
-	uses, capacities, sum := make([]float64, len(set)), make([]float64, len(set)), 0.0
+	uses, capacities := make([]float64, len(set)), make([]float64, len(set))
 	for i, region := range set {
 		capacities[i] = b.regions[region].Capacity
 		uses[i] = b.load[region] / capacities[i]
-		sum += capacities[i]
 	}
-	return believedLoad(uses, capacities) / sum
+	return levelOf(uses, capacities)
 }
 
 // passingOn returns a view in which each region that can pass on clients does so. So choose also returns the regions that get them.
@@ -224,7 +234,7 @@ func passingOn(regions []zones.Region, v *view.View) *view.View {
 		if was := v.Regions[r.Name]; was != nil {
 			region := *was
 			if r.PassesOn {
-				region.Overflow = 0.5
+				region.Overflow = health.MaxOverflow
 			}
 			passing.Regions[r.Name] = &region
 		}
@@ -275,7 +285,7 @@ func (r *Rankings) settleLoads(v *view.View, loads map[string]float64) {
 	b.settle()
 	for i, region := range r.Set.Regions {
 		at := v.Regions[region.Name]
-		at.Load, at.HasLoad, at.Overflow = b.load[i], true, 1-b.kept[i]
+		at.Load, at.HasLoad, at.Overflow = b.load[i], true, b.overflow[i]
 	}
 }
 

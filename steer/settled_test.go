@@ -38,7 +38,7 @@ func TestLoadsSettle(t *testing.T) {
 				if want, ok := c.want[r.Name]; ok && math.Abs(got-want) > 9 {
 					t.Errorf("%s has %.0f %%, not %.0f %%", r.Name, got, want)
 				}
-				t.Logf("%s has %.0f %%, and passes on %.0f %%", r.Name, got, 100*v.Regions[r.Name].Overflow)
+				t.Logf("%s has %.0f %%, and passes on %s", r.Name, got, steer.PassedOn(v.Regions[r.Name].Overflow))
 			}
 		})
 	}

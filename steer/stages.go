@@ -140,9 +140,13 @@ func (s *Snapshot) guardText(v *view.View, svc *zones.Service, f family) string 
 // spillText names each region that refuses a part of its clients, and says where these clients go.
 func (s *Snapshot) spillText(svc *zones.Service, g priorityGroups) string {
 	var parts []string
-	for _, j := range g.members {
-		if a := g.admits(&s.members[svc.Index][j]); a < 1 {
-			parts = append(parts, fmt.Sprintf("%s takes %.0f %% of its clients", s.regionName(svc, j), 100*a))
+	for at, j := range g.members {
+		if a := g.admits(at, &s.members[svc.Index][j]); a < 1 {
+			clients := "its clients"
+			if g.areGuests(at) && s.members[svc.Index][j].overflow > 0 {
+				clients = "the clients that come from other regions"
+			}
+			parts = append(parts, fmt.Sprintf("%s takes %.0f %% of %s", s.regionName(svc, j), 100*a, clients))
 		}
 	}
 	if further := g.members[g.ends[0]:]; len(further) > 0 {

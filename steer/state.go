@@ -55,10 +55,18 @@ type memberState struct {
 	state     [families]State                  // only of the families in asked
 	endpoints [zones.MaxAddresses]health.State // by position in Member.Addrs; 0 for CNAME
 	weight    float64
-	left      int64   // when an order to wait was given, in ns since 1970; 0 if none is in force
-	admit     float64 // the part of its client networks that it accepts, 0 to 1; it refuses the others
-	allowed   float64 // the same if the region were not full
-	ttl       uint32  // of its records, in seconds: the service's, or less before a planned drain
+	left      int64           // when an order to wait was given, in ns since 1970; 0 if none is in force
+	allowed   float64         // the part of its client networks that it accepts unless it is full, 0 to 1
+	overflow  health.Overflow // 0 if it keeps the clients of this service
+	ttl       uint32          // of its records, in seconds: the service's, or less before a planned drain
+}
+
+// admits returns the part of the networks of its guests, or of its own clients, that a member accepts. It refuses the others.
+func (b *memberState) admits(guests bool) float64 {
+	if guests {
+		return b.allowed * (1 - b.overflow.Guests())
+	}
+	return b.allowed * (1 - b.overflow.Own())
 }
 
 // allStates returns the states of the members of all services, by Service.Index.
@@ -85,11 +93,10 @@ func memberStates(svc *zones.Service, regions []zones.Region, v *view.View) []me
 	for j, m := range svc.Members {
 		b := &all[j]
 		if slices.Contains(b.state[:], Kept) {
-			b.admit = b.allowed // it stays because the others have no room for its clients
+			b.overflow = 0 // it stays because the others have no room for its clients
 			continue
 		}
-		started := startOf(svc, regions[m.Region].Name, v)
-		b.admit, b.allowed = b.admit*started, b.allowed*started
+		b.allowed *= startOf(svc, regions[m.Region].Name, v)
 	}
 	return all
 }
@@ -120,7 +127,7 @@ func startOf(svc *zones.Service, region string, v *view.View) float64 {
 //
 //	admit = (1 - drained) x (1 - shed) x (1 - overflow) x started
 //
-// drained is the progress of a drain, shed is the share of a shed order, overflow is the part of its clients that a full region passes on, and started is the progress of
+// drained is the progress of a drain, shed is the share of a shed order, overflow is the part of its guests or own clients that a full region passes on, and started is the progress of
 // a slow_start, all 0 to 1. If a member of the service is Kept, overflow and started have no effect, because its clients get errors.
 //
 // Three rules then look at several members. Services with one database leave a region together (leaveTogether). An order that would leave fewer than min_active has no effect (effectiveOrders). And a member
@@ -129,15 +136,15 @@ func startOf(svc *zones.Service, region string, v *view.View) float64 {
 // A member that has no endpoint of a family is judged by its others. So it answers with NODATA, and does not send IPv6 clients to a farther
 // region than IPv4 clients.
 func memberStateOf(svc *zones.Service, m zones.Member, region zones.Region, r *view.Region, order *health.Order) memberState {
-	b := memberState{weight: m.Weight, admit: 1, allowed: 1, ttl: svc.TTL}
+	b := memberState{weight: m.Weight, allowed: 1, ttl: svc.TTL}
 	if r != nil {
 		if r.MaxTTL > 0 && len(svc.Members) > 1 { // without another region, the drain changes nothing
 			b.ttl = min(svc.TTL, r.MaxTTL)
 		}
 		b.weight *= liveShare(r.Capacity, region)
 		b.allowed = admit(r, order)
-		if b.admit = b.allowed; region.PassesOn && passesOn(svc) {
-			b.admit *= 1 - r.Overflow
+		if region.PassesOn && passesOn(svc) {
+			b.overflow = r.Overflow
 		}
 		for i, e := range endpoints(m) {
 			b.endpoints[i] = r.Endpoints[health.ID(svc.Name, region.Name, e.name)].State

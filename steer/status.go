@@ -30,7 +30,7 @@ type MemberStatus struct {
 	Cause     string           `json:"cause"`     // why it has this state
 	Since     *time.Time       `json:"since"`     // when it got this state; null if that is not known
 	Weight    float64          `json:"weight"`    // live capacity that counts when this service's regions share clients
-	Admit     float64          `json:"admit"`     // the part of its clients that it accepts, 0 to 1
+	Admit     float64          `json:"admit"`     // the part of its own clients that it accepts, 0 to 1
 	Hidden    bool             `json:"hidden"`    // all of its endpoints fail, but a freeze keeps it in the answers
 	Endpoints []EndpointStatus `json:"endpoints"` // the service's addresses in this region
 }
@@ -50,7 +50,7 @@ func (s *Snapshot) Status(v *view.View) []ServiceStatus {
 		for j, m := range svc.Members {
 			b := s.members[i][j]
 			st := MemberStatus{
-				Region: s.regionName(svc, uint16(j)), State: s.stateOf(svc, j).String(), Cause: s.cause(v, svc, j), Weight: b.weight, Admit: b.admit, Hidden: s.hidesFailure(v, svc, j),
+				Region: s.regionName(svc, uint16(j)), State: s.stateOf(svc, j).String(), Cause: s.cause(v, svc, j), Weight: b.weight, Admit: b.admits(false), Hidden: s.hidesFailure(v, svc, j),
 			}
 			st.Since = s.stateSince(v, svc, st.Region, s.stateOf(svc, j))
 			for k, e := range endpoints(m) {

@@ -100,7 +100,7 @@ func (a *agentProcess) options(l *loaded, m *healthmesh.Mesh) agent.Options {
 	return agent.Options{
 		Region: a.source.agent, Targets: l.targets(), Load: r.Load, Backends: r.Backends,
 		Capacity: r.Capacity, MaxCapacity: r.maxCapacity(), SlowStart: zones.OrZero(r.SlowStart), Free: l.sharesByLoad(a.source.agent), Log: a.log,
-		Follow: load.Follow{Target: l.target(a.source.agent), TTL: l.longestTTL(a.source.agent), Demand: m.Demand},
+		Follow: load.Follow{Target: l.target(a.source.agent), TTL: l.longestTTL(a.source.agent), Demand: m.Demand, Saved: m.SavedOverflow()},
 		Alive:  func() { tellSystemd(a.log, systemd.Alive()) },
 	}
 }

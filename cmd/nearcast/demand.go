@@ -15,6 +15,7 @@ const demandTick = time.Second
 func (d *director) tellDemand(ctx context.Context) {
 	tick := time.NewTicker(demandTick)
 	defer tick.Stop()
+	var meter steer.DemandMeter
 	var told *steer.Snapshot
 	toldAt, counted, answers, rate := time.Time{}, time.Now(), d.dns.Answers(), 0.0
 	for {
@@ -30,7 +31,7 @@ func (d *director) tellDemand(ctx context.Context) {
 			if s == told && now.Sub(toldAt) < healthmesh.DemandPause {
 				continue
 			}
-			if demands := s.Demands(d.mesh.View(), told, now); demands != nil {
+			if demands := meter.Demands(s, d.mesh.View(), now); demands != nil {
 				d.mesh.TellDemand(rate, demands)
 				told, toldAt = s, now
 			}

@@ -6,6 +6,7 @@ import (
 	"strconv"
 
 	"github.com/nearcast/nearcast/healthmesh/view"
+	"github.com/nearcast/nearcast/steer"
 	"github.com/nearcast/nearcast/zones"
 )
 
@@ -61,7 +62,7 @@ func printLoads(w io.Writer, set *zones.Set, v *view.View, loads map[string]floa
 		r := set.Regions[i]
 		passed := "nothing: it has no key \"load\""
 		if r.PassesOn {
-			passed = percent(v.Regions[r.Name].Overflow) + " of its clients"
+			passed = steer.PassedOn(v.Regions[r.Name].Overflow)
 		}
 		return fmt.Sprintf("%s\t%.0f %%\t%.0f %%\t%s", r.Name, 100*loads[r.Name], 100*loadIn(v, set, r.Name), passed)
 	})

@@ -110,7 +110,7 @@ groups:
           runbook_url: https://github.com/nearcast/nearcast/blob/main/docs/OPERATING.md#nearcastregionoverloaded
 
       - alert: NearcastRegionFull
-        expr: max by (job, region) (nearcast_region_overflow_ratio) > 0.05
+        expr: max by (job, region) (nearcast_region_overflow_ratio{clients="own"}) > 0.05
         for: 30m
         labels: {severity: warning}
         annotations:

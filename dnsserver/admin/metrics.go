@@ -7,6 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/nearcast/nearcast/healthmesh"
+	"github.com/nearcast/nearcast/healthmesh/health"
 	"github.com/nearcast/nearcast/healthmesh/view"
 	"github.com/nearcast/nearcast/steer"
 )
@@ -36,7 +37,7 @@ var (
 	descQueued     = prometheus.NewDesc("nearcast_mesh_queued_messages", "Messages that wait for gossip.", nil, nil)
 	descDrained    = prometheus.NewDesc("nearcast_region_drained_ratio", "How far a drain of the region has come, 0 to 1.", []string{"region"}, nil)
 	descShed       = prometheus.NewDesc("nearcast_region_shed_ratio", "Part of the region's clients that an order sheds, 0 to 1.", []string{"region"}, nil)
-	descOverflow   = prometheus.NewDesc("nearcast_region_overflow_ratio", "Part of its clients that the region passes on to other regions because it is full, 0 to 1.", []string{"region"}, nil)
+	descOverflow   = prometheus.NewDesc("nearcast_region_overflow_ratio", "Part of the clients that the region passes on because it is full, 0 to 1: of its own ones, and of guests from other regions.", []string{"region", "clients"}, nil)
 	descFrozen     = prometheus.NewDesc("nearcast_frozen", "1 while an order keeps all states as they are.", nil, nil)
 	descGuard      = prometheus.NewDesc("nearcast_guard_held", "1 while the region fails, and the service's guard or a freeze keeps it in the answers.", []string{"service", "region"}, nil)
 	descDiffers    = prometheus.NewDesc("nearcast_configuration_differs", "1 for each node that has had another configuration than this director for more than a minute.", []string{"node"}, nil)
@@ -95,7 +96,7 @@ func (m StateMetrics) Collect(ch chan<- prometheus.Metric) {
 		for _, state := range steer.RegionStates {
 			gauge(descRegion, truth(state == whole.State), r.Name, state.String())
 		}
-		drained, shed, overflow := 0.0, 0.0, 0.0
+		drained, shed, overflow := 0.0, 0.0, health.Overflow(0)
 		if seen := v.Regions[r.Name]; seen != nil {
 			drained, overflow = seen.Drained, seen.Overflow
 			if seen.Shed != nil {
@@ -117,7 +118,8 @@ func (m StateMetrics) Collect(ch chan<- prometheus.Metric) {
 		}
 		gauge(descDrained, drained, r.Name)
 		gauge(descShed, shed, r.Name)
-		gauge(descOverflow, overflow, r.Name)
+		gauge(descOverflow, overflow.Own(), r.Name, "own")
+		gauge(descOverflow, overflow.Guests(), r.Name, "guests")
 	}
 	lost := map[[2]string]int{{"director", ""}: 0} // by role and region
 	for _, r := range s.Set.Regions {

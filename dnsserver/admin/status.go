@@ -36,25 +36,26 @@ type Status struct {
 
 // A Region is the state of one region.
 type Region struct {
-	Name       string     `json:"name"`        // name of the region
-	State      string     `json:"state"`       // unknown, up, kept, drained, pinned-down, down, waiting or degraded; "nearcast status --help" explains them
-	Cause      string     `json:"cause"`       // why it has this state
-	Since      *time.Time `json:"since"`       // when the first of its services got a state other than up; null if all are up, or if it is not known
-	OutOfDate  bool       `json:"out_of_date"` // the state is from before this director started, or frozen by an order
-	Capacity   float64    `json:"capacity"`    // configured
-	Live       float64    `json:"live"`        // capacity of the working backends, as reported. It is 0 if all fail or nothing is reported
-	Failing    string     `json:"failing"`     // the backends that fail, and why; empty if all work
-	Load       *float64   `json:"load"`        // as reported, in the unit of capacity; null if none is reported
-	LoadStale  bool       `json:"load_stale"`  // the load could not be read lately: it is the last known value
-	Overflow   float64    `json:"overflow"`    // the part of its clients that the region passes on to other regions because it is full, 0 to 1
-	AgeSeconds *float64   `json:"age_seconds"` // time since the last report; null if none came
-	Source     string     `json:"source"`      // source of the state: report, other regions, disk or none
-	Agents     []string   `json:"agents"`      // names of the region's agents that report
-	Order      *Order     `json:"order"`       // the drain or pin in force
-	Planned    *Order     `json:"planned"`     // a drain that begins later
-	Drained    float64    `json:"drained"`     // the part of the clients that a drain has taken away by now, 0 to 1
-	Shed       *Order     `json:"shed"`        // the shed in force
-	Waits      []Order    `json:"waits"`       // the waits in force: the region failed or was drained, and gets no clients of some services until an operator returns it
+	Name          string     `json:"name"`           // name of the region
+	State         string     `json:"state"`          // unknown, up, kept, drained, pinned-down, down, waiting or degraded; "nearcast status --help" explains them
+	Cause         string     `json:"cause"`          // why it has this state
+	Since         *time.Time `json:"since"`          // when the first of its services got a state other than up; null if all are up, or if it is not known
+	OutOfDate     bool       `json:"out_of_date"`    // the state is from before this director started, or frozen by an order
+	Capacity      float64    `json:"capacity"`       // configured
+	Live          float64    `json:"live"`           // capacity of the working backends, as reported. It is 0 if all fail or nothing is reported
+	Failing       string     `json:"failing"`        // the backends that fail, and why; empty if all work
+	Load          *float64   `json:"load"`           // as reported, in the unit of capacity; null if none is reported
+	LoadStale     bool       `json:"load_stale"`     // the load could not be read lately: it is the last known value
+	Overflow      float64    `json:"overflow"`       // the part of its own clients that the region passes on to other regions because it is full, 0 to 1
+	GuestOverflow float64    `json:"guest_overflow"` // the same for clients that come from other regions. It passes these on first
+	AgeSeconds    *float64   `json:"age_seconds"`    // time since the last report; null if none came
+	Source        string     `json:"source"`         // source of the state: report, other regions, disk or none
+	Agents        []string   `json:"agents"`         // names of the region's agents that report
+	Order         *Order     `json:"order"`          // the drain or pin in force
+	Planned       *Order     `json:"planned"`        // a drain that begins later
+	Drained       float64    `json:"drained"`        // the part of the clients that a drain has taken away by now, 0 to 1
+	Shed          *Order     `json:"shed"`           // the shed in force
+	Waits         []Order    `json:"waits"`          // the waits in force: the region failed or was drained, and gets no clients of some services until an operator returns it
 
 	// When the last client drops its last answer with the region. If an order takes the region out,
 	// answers of all directors count. If evidence takes it out, only this director's answers count. It is null in all
@@ -285,7 +286,7 @@ func regionStatus(region zones.Region, whole steer.RegionStatus, s *steer.Snapsh
 	case whole.State == steer.Down && !s.AnswersWith(region.Name):
 		out.OldAnswersUntil = wall(s.GoneAt(region.Name, time.Time{}, time.Time{}), now)
 	}
-	out.Agents, out.Overflow = append(out.Agents, r.Agents...), r.Overflow
+	out.Agents, out.Overflow, out.GuestOverflow = append(out.Agents, r.Agents...), r.Overflow.Own(), r.Overflow.Guests()
 	if r.HasLoad {
 		out.Load, out.LoadStale = &r.Load, r.LoadStale
 	}

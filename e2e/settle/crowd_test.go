@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"net/netip"
 	"slices"
+	"sync"
 
 	"github.com/nearcast/nearcast/geo"
 )
@@ -52,9 +53,9 @@ func caches(r *rand.Rand, crowds []geo.Crowd) (all []*cache) {
 		for _, size := range sizes {
 			i, _ := slices.BinarySearch(sums, r.Float64()*sums[len(sums)-1])
 			at := crowds[min(i, len(crowds)-1)]
-			c := &cache{users: min(part*size/sum, largestResolver), resolver: at.Client, zone: int(at.Location.Lon+180) * timeZones / 361, km: sites.Distances(at.Location), region: -1, expires: r.IntN(ttl)}
+			c := &cache{users: min(part*size/sum, largestResolver), resolver: addressAt(r, at), zone: int(at.Location.Lon+180) * timeZones / 361, km: sites.Distances(at.Location), region: -1, expires: r.IntN(ttl)}
 			if sendsSubnets {
-				c.subnet = near(r, at.Client)
+				c.subnet = netip.PrefixFrom(c.resolver, 24).Masked()
 			}
 			all = append(all, c)
 		}
@@ -71,10 +72,23 @@ func caches(r *rand.Rand, crowds []geo.Crowd) (all []*cache) {
 	return all
 }
 
-// near returns a network near an address. Many people live at one place of the database, and have different networks.
-func near(r *rand.Rand, a netip.Addr) netip.Prefix {
-	b := a.As4()
-	b[2] ^= byte(r.IntN(64))
-	subnet, _ := netip.AddrFrom4(b).Prefix(24)
-	return subnet
+// networks has one address of each /20, by place. Directors give all clients of a /20 the same answer.
+var networks = sync.OnceValue(func() map[geo.Point][]netip.Addr {
+	all := map[geo.Point][]netip.Addr{}
+	for n := range 1 << 20 {
+		a := netip.AddrFrom4([4]byte{byte(n >> 12), byte(n >> 4), byte(n << 4), 1})
+		if l, _ := world().Locate(a); l.Known {
+			all[l.Point] = append(all[l.Point], a)
+		}
+	}
+	return all
+})
+
+// addressAt returns an address in one of the networks of a place. If all resolvers of a city had the same network, they would act like one very large resolver.
+func addressAt(r *rand.Rand, place geo.Crowd) netip.Addr {
+	all := networks()[place.Location.Point]
+	if len(all) == 0 {
+		return place.Client
+	}
+	return all[r.IntN(len(all))]
 }

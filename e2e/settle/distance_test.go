@@ -2,9 +2,6 @@ package settle
 
 import "math"
 
-// farther is scenario.km, unless all regions are full.
-const farther = 1.2
-
 // distance returns how far the users are from their regions on average, in km.
 func distance(clients []*cache, users []float64) float64 {
 	sum, all := 0.0, 0.0
@@ -22,7 +19,7 @@ func leastDistance(clients []*cache, users, room []float64) (best float64) {
 	for _, n := range users {
 		all += n
 	}
-	const rounds, firstStep = 2000, 2000.0 // km
+	const rounds, firstStep = 1000, 4000.0 // km. Prices can be as high as the distance between continents, so the steps must not shrink too fast
 	for round := range rounds {
 		sum, load := 0.0, make([]float64, len(room))
 		for i, c := range clients {
@@ -41,7 +38,7 @@ func leastDistance(clients []*cache, users, room []float64) (best float64) {
 		best = max(best, sum/all)
 		for region := range prices {
 			if room[region] > 0 {
-				prices[region] = max(prices[region]+firstStep/float64(round+1)*(load[region]/room[region]-1), 0)
+				prices[region] = max(prices[region]+firstStep*(1-float64(round)/rounds)*(load[region]/room[region]-1), 0)
 			}
 		}
 	}

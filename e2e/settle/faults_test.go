@@ -79,29 +79,13 @@ func TestWrongLoads(t *testing.T) {
 	}
 }
 
-// A region fails, and the agents of another one cannot read its load. This region gets far too much, because agents decide only when they have read a load. The bound
-// for it is what is reached today. The other regions must settle as usual.
+// A region fails, and the agents of another one cannot read its load. They go on with their last estimate.
 func TestAFailureWithoutALoad(t *testing.T) {
 	testhelp.Long(t)
-	const blind, mostBlind = "eu-mid", 1.5
 	synctest.Test(t, func(t *testing.T) {
-		r := run(t, scenario{use: 0.7, end: event + 450, down: failing("ap-south"), reads: func(_ int, r *region, _ int) (float64, bool) {
-			return r.seen, r.name != blind
-		}})
-		for i, region := range places {
-			highest := 0.0
-			for _, loads := range r.loads[event+settles:] {
-				highest = max(highest, loads[i])
-			}
-			t.Logf("%s: at most %.2f after it has settled; in the end %.2f", region.Name, highest, r.loads[len(r.loads)-1][i])
-			most := tooMuch * target
-			if region.Name == blind {
-				most = mostBlind
-			}
-			if highest > most {
-				t.Errorf("%s has a load of %.0f %%", region.Name, 100*highest)
-			}
-		}
+		run(t, scenario{use: 0.7, end: event + 450, down: failing("ap-south"), reads: func(_ int, r *region, _ int) (float64, bool) {
+			return r.seen, r.name != "eu-mid"
+		}}).check(t, unlucky)
 	})
 }
 

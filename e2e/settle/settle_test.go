@@ -23,8 +23,6 @@ type scenario struct {
 	demand func(second, zone int) float64   // of the users in a time zone, compared with the start; nil: always the same
 	down   func(second int) (region string) // "" for none; nil: none ever
 	end    int                              // second
-	peak   float64                          // the highest load that a region may have after the event, as a part of its capacity
-	km     float64                          // how much farther away the region of a user may be on average, compared with the best possible answers
 	seed   uint64                           // of the resolvers
 
 	forged func(second int, clients []*cache, ask func(*cache))           // asks for clients that do not exist
@@ -61,16 +59,14 @@ func failing(region string) func(int) string {
 func asia(zone int) bool { return zone >= 15 && zone <= 21 }
 
 var scenarios = []scenario{
-	{name: "Demand in Asia doubles", use: 0.45, end: event + 450, peak: 0.92, km: farther, demand: func(s, zone int) float64 {
+	{name: "Demand in Asia doubles", use: 0.45, end: event + 450, demand: func(s, zone int) float64 {
 		if s >= event && asia(zone) {
 			return 2
 		}
 		return 1
 	}},
-	{name: "A region fails, and all together use 55 %", use: 0.55, end: event + 450, peak: tooMuch * target, km: farther, down: failing("eu-mid")},
-	// Here, two bounds are wider. A full region refuses its old clients like the new ones. But the old ones leave later than the new ones come. And each region chooses
-	// for itself which clients it refuses. So many clients try several regions until one takes them, and get one that is far away.
-	{name: "A region fails, and all together use 70 %", use: 0.70, end: event + 450, peak: 1.04, km: 1.55, down: failing("ap-south")},
+	{name: "A region fails, and all together use 55 %", use: 0.55, end: event + 450, down: failing("eu-mid")},
+	{name: "A region fails, and all together use 70 %", use: 0.70, end: event + 450, down: failing("ap-south")},
 }
 
 // sun lets the demand follow the sun, with a day of eight hours. If regions passed on no clients, some would have more load than their capacity.
@@ -83,56 +79,68 @@ var world = sync.OnceValue(func() *geo.Table {
 	return geo.Load(geo.Config{}, "", nil, nil, func(key string, value any, accepted string) { panic(fmt.Sprint(key, value, accepted)) })
 })
 
-// The bounds. From the first second after the event, scenario.peak holds, too.
 const (
-	settles  = 6 * ttl // seconds after the event. Five would be better, but then one region still has 0.5 % of its capacity too much
+	settles  = 5 * ttl // seconds after the event
 	tooMuch  = 1.1     // times the load that is wanted
 	maxTurns = 2       // changes of direction
 	swing    = 0.04    // the least change of the load that counts for maxTurns, as a part of the capacity. One resolver can cause smaller ones
-	sameUse  = 0.05    // if all regions are full: how much the use of a region may differ from the average in the end
 
 	forecastError = 0.12 // the forecast knows where people are, and not who uses which resolver
 )
 
-// After a change, the load of each region settles within six TTLs. No region then has much more than its target, while others have room.
+// figures say how good a run was, or how good it must be. The wanted load is the target, or the average of all regions if this is higher.
+type figures struct {
+	flooded float64 // the highest load, divided by the wanted one. If the event itself gave a region more, that is the divisor
+	settled float64 // the highest load after the time to settle, divided by the wanted one
+	uneven  float64 // if all regions are full: the largest difference from the average in the end, as a part of the capacity
+	farther float64 // the average distance of users, divided by the least possible one
+}
+
+var bounds = figures{flooded: tooMuch, settled: tooMuch, uneven: 0.06, farther: 1.2}
+
+// After a change, the load of each region settles within five TTLs. No region is flooded in the meantime.
 func TestLoadSettles(t *testing.T) {
 	for _, sc := range scenarios {
 		t.Run(sc.name, func(t *testing.T) {
 			t.Parallel()
-			synctest.Test(t, func(t *testing.T) { run(t, sc).check(t, &sc) })
+			synctest.Test(t, func(t *testing.T) {
+				r := run(t, sc)
+				r.check(t, bounds)
+				r.checkForecast(t)
+			})
 		})
 	}
 }
 
-// The resolvers of a scenario are a random choice. With others, some regions get more load after the event, because a few large resolvers can all choose the same region.
+// Directors cannot see which resolvers are large. With bad luck, several large ones get the same region. These bounds are for such cases.
+var unlucky = figures{flooded: 1.2, settled: 1.2, uneven: 0.1, farther: 1.25}
+
+// The resolvers of a scenario are a random choice. This test tries others.
 func TestOtherResolvers(t *testing.T) {
 	testhelp.Long(t)
-	const most = 1.2 // of the capacity
 	for _, sc := range scenarios {
-		for sc.seed = 1; sc.seed <= 3; sc.seed++ {
+		for sc.seed = 1; sc.seed <= 7; sc.seed++ {
 			t.Run(fmt.Sprintf("%s, choice %d", sc.name, sc.seed), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) { run(t, sc).check(t, unlucky) })
+			})
+		}
+	}
+}
+
+func TestEachRegionFails(t *testing.T) {
+	testhelp.Long(t)
+	for _, use := range []float64{0.55, 0.7} {
+		for _, region := range places {
+			t.Run(fmt.Sprintf("%s at %.0f %%", region.Name, 100*use), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					r := run(t, sc)
-					highest, changes := 0.0, 0
-					for i := range places {
-						var loads []float64
-						for _, all := range r.loads[event:] {
-							loads = append(loads, all[i])
-						}
-						highest, changes = max(highest, slices.Max(loads)), max(changes, turns(loads))
-					}
-					t.Logf("at most %.2f; %d turns; users are %.2f times farther away than necessary", highest, changes, r.km/r.least)
-					if highest > most {
-						t.Errorf("a region has a load of %.0f %%", 100*highest)
-					}
+					run(t, scenario{use: use, end: event + 450, down: failing(region.Name)}).check(t, unlucky)
 				})
 			})
 		}
 	}
 }
 
-// While demand moves around the world, no region gets more than its capacity. It would be better if none got more than 1.1 times its target. But the controller follows
-// a change some minutes later, and this day has only eight hours.
+// While demand moves around the world, no region gets much more than its target.
 func TestLoadFollowsTheSun(t *testing.T) {
 	testhelp.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -149,7 +157,7 @@ func TestLoadFollowsTheSun(t *testing.T) {
 			}
 		}
 		t.Logf("without a controller, a region has %.0f %%; with it, %s has %.0f %% after %d s", 100*r.alone, places[where].Name, 100*highest, at)
-		if highest > 1 {
+		if highest > tooMuch*target {
 			t.Errorf("%s has a load of %.0f %% after %d s", places[where].Name, 100*highest, at)
 		}
 	})
@@ -170,41 +178,48 @@ func turns(loads []float64) (n int) {
 	return n
 }
 
-// check holds a run against the bounds.
-func (r *result) check(t *testing.T, sc *scenario) {
-	for i, region := range places {
-		var loads []float64
-		highest, at := 0.0, 0
-		for s := event; s < len(r.loads); s++ {
-			load := r.loads[s][i]
-			loads = append(loads, load)
-			if load > highest {
-				highest, at = load, s-event
-			}
-			if wanted := max(target, r.level[s]); s >= event+settles && load > tooMuch*wanted {
-				t.Fatalf("%d s after the change, %s has a load of %.0f %%, and all regions together have %.0f %%", s-event, region.Name, 100*load, 100*r.level[s])
-			}
-		}
-		t.Logf("%s: at most %.2f, after %d s; %d turns", region.Name, highest, at, turns(loads))
-		if highest > sc.peak {
-			t.Errorf("%d s after the change, %s has a load of %.0f %%", at, region.Name, 100*highest)
-		}
-		if n := turns(loads); n > maxTurns {
-			t.Errorf("the load of %s changed its direction %d times", region.Name, n)
+// after returns the loads of a region, for each second since the event.
+func (r *result) after(region int) (loads []float64) {
+	for _, all := range r.loads[event:] {
+		loads = append(loads, all[region])
+	}
+	return loads
+}
+
+// check holds a run against bounds.
+func (r *result) check(t *testing.T, most figures) {
+	level := r.level[len(r.level)-1]
+	got, wanted, highest, changes := figures{farther: r.km / r.least}, max(target, level), 0.0, 0
+	for i := range places {
+		loads := r.after(i)
+		highest, changes = max(highest, slices.Max(loads)), max(changes, turns(loads))
+		got.flooded = max(got.flooded, slices.Max(loads)/max(wanted, loads[0]))
+		got.settled = max(got.settled, slices.Max(loads[settles:])/wanted)
+		if last := loads[len(loads)-1]; level > target && last > 0.01 {
+			got.uneven = max(got.uneven, math.Abs(last-level))
 		}
 	}
+	t.Logf("highest load %.2f, wanted %.2f, %d turns, %.0f km (least %.0f), %+.3v", highest, wanted, changes, r.km, r.least, got)
+	for what, c := range map[string]struct{ got, most float64 }{
+		"the highest load, divided by the wanted one":                 {got.flooded, most.flooded},
+		"the highest load after five TTLs, divided by the wanted one": {got.settled, most.settled},
+		"the difference between a full region and the average":        {got.uneven, most.uneven},
+		"the distance of users, divided by the least possible one":    {got.farther, most.farther},
+		"the changes of direction":                                    {float64(changes), maxTurns},
+	} {
+		if c.got > c.most {
+			t.Errorf("%s: %.3g, want at most %g", what, c.got, c.most)
+		}
+	}
+}
+
+// checkForecast compares the loads in the end with those that "nearcast simulate" shows.
+func (r *result) checkForecast(t *testing.T) {
 	last := r.loads[len(r.loads)-1]
 	t.Logf("loads %.2f, forecast %.2f", last, r.forecast)
 	for i, region := range places {
-		if level := r.level[len(r.level)-1]; level > target && last[i] > 0.01 && math.Abs(last[i]-level) > sameUse {
-			t.Errorf("%s has a load of %.0f %%, and all regions together have %.0f %%", region.Name, 100*last[i], 100*level)
-		}
 		if math.Abs(last[i]-r.forecast[i]) > forecastError {
 			t.Errorf("%s has a load of %.0f %%, and the forecast is %.0f %%", region.Name, 100*last[i], 100*r.forecast[i])
 		}
-	}
-	t.Logf("users are %.0f km from their region, and at least %.0f km are necessary", r.km, r.least)
-	if r.km > sc.km*r.least {
-		t.Errorf("users are %.0f km from their region, and %.0f km would be enough", r.km, r.least)
 	}
 }

@@ -68,15 +68,14 @@ func (r *region) update(sc *scenario, second int, demand health.Demand) (changed
 		if sc.reads != nil && second >= event {
 			read, ok = sc.reads(second, r, i)
 		}
-		if a.unread++; !ok {
-			continue
+		if a.unread++; ok {
+			a.unread = 0
+			a.load -= (read - a.load) * math.Expm1(-1/smoothing.Seconds())
 		}
-		a.unread = 0
-		a.load -= (read - a.load) * math.Expm1(-1/smoothing.Seconds())
 		if r.isDown || second < 2*ttl { // until then, some resolvers have not asked yet
 			continue
 		}
-		changed = a.Update(overflow.Region{Load: a.load, Capacity: r.capacity, Target: target, Delay: ttl*time.Second/2 + smoothing, Demand: demand}, time.Second) || changed
+		changed = a.Update(overflow.Region{Load: a.load, Unread: !ok, Capacity: r.capacity, Target: target, Delay: ttl*time.Second/2 + smoothing, Demand: demand}, time.Second) || changed
 	}
 	return changed
 }
@@ -124,9 +123,9 @@ func run(t *testing.T, sc scenario) *result {
 		}
 	}
 	var demands map[string]health.Demand
-	var told *steer.Snapshot
+	var meter steer.DemandMeter
 	mesh := &fakeMesh{changed: make(chan struct{}, 1)}
-	mesh.view.Store(viewOf(regions, demands))
+	mesh.view.Store(viewOf(regions))
 	keeper := steer.NewKeeper(steer.Rank(set, world()), mesh, slog.New(slog.DiscardHandler))
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
@@ -196,7 +195,7 @@ func run(t *testing.T, sc scenario) *result {
 		for _, r := range regions {
 			changed = r.update(&sc, s, demands[r.name]) || changed
 		}
-		mesh.view.Store(viewOf(regions, demands))
+		mesh.view.Store(viewOf(regions))
 		if changed {
 			if err := keeper.Follow(ctx); err != nil {
 				t.Fatal(err)
@@ -204,8 +203,7 @@ func run(t *testing.T, sc scenario) *result {
 		}
 		if changed || s%demandPause == 0 {
 			before := demands
-			demands = keeper.Snapshot().Demands(mesh.View(), told, now)
-			told = keeper.Snapshot()
+			demands = meter.Demands(keeper.Snapshot(), mesh.View(), now)
 			for name, d := range demands {
 				d.Moved = before[name].Moved + d.Share - d.Before
 				demands[name] = d
@@ -235,7 +233,7 @@ func run(t *testing.T, sc scenario) *result {
 }
 
 // viewOf returns what directors see.
-func viewOf(regions []*region, demands map[string]health.Demand) *view.View {
+func viewOf(regions []*region) *view.View {
 	v := &view.View{Regions: map[string]*view.Region{}}
 	for i, r := range regions {
 		state := health.Up
@@ -243,12 +241,13 @@ func viewOf(regions []*region, demands map[string]health.Demand) *view.View {
 			state = health.Unreachable
 		}
 		seen := &view.Region{
-			Agents: []string{r.name}, Capacity: r.capacity, Overflow: r.reported(func(a *agent) float64 { return a.Part() }),
+			Agents: []string{r.name}, Capacity: r.capacity, Overflow: health.Overflow(r.reported(func(a *agent) float64 { return float64(a.Decision()) })),
 			Endpoints: map[health.EndpointID]view.Endpoint{health.ID("www.geo.example.com.", r.name, addressOf(i)): {State: state}},
 		}
 		if seen.HasLoad = r.reported(func(a *agent) float64 { return float64(a.unread) }) < maxAge; seen.HasLoad {
-			seen.Load, seen.Expected = r.reported(func(a *agent) float64 { return a.load }), r.reported(func(a *agent) float64 { return a.Expected(demands[r.name]) })
+			seen.Load = r.reported(func(a *agent) float64 { return a.load })
 		}
+		seen.Expected = r.reported((*agent).Expected)
 		v.Regions[r.name] = seen
 	}
 	return v

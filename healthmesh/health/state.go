@@ -64,7 +64,7 @@ type Status struct {
 	HasLoad    bool
 	LoadStale  bool                    // Load is the last that could be read
 	Free       uint16                  // the free part of Capacity, for services that share clients by it, in 1/65535; 0: not reported
-	Overflow   uint16                  // the part of its clients that the region passes on because it is full: from 1 (nothing) to 65535 (all); 0: not reported
+	Overflow   uint16                  // see Overflow.Encode; 0: not reported
 	Expected   float64                 // the load when all clients have followed the answers; only with an Overflow
 	LoadRead   time.Time               // when Load was read, with its monotonic clock; zero without load
 	Suppressed uint32                  // flips of endpoints that flap damping kept from the state, since the agent's start

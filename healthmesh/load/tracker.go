@@ -66,7 +66,8 @@ type Tracker struct {
 	freeToo   bool
 	overflow  overflow.Controller
 	follow    Follow
-	demand    health.Demand // when the load was read last
+	decided   time.Time // when passOn ran last
+	expected  float64   // the expected load that was published last
 }
 
 // Follow says how the clients of a region follow the answers of directors.
@@ -74,6 +75,7 @@ type Follow struct {
 	Target float64                      // the part of the capacity above which the region passes on clients; 0: it keeps all
 	TTL    time.Duration                // the longest one of its services
 	Demand func() (health.Demand, bool) // see healthmesh.Mesh
+	Saved  health.Overflow              // the decision of the agent's last process
 }
 
 // A reading is one outcome of reading the load.
@@ -104,7 +106,7 @@ func (l *Tracker) Reload(ctx context.Context, running *sync.WaitGroup, o Options
 	if l.stop != nil {
 		l.stop()
 	}
-	n := &Tracker{c: o.Source, capacity: o.Capacity, bound: bound, freeToo: o.Free, follow: o.Follow, log: o.Log, Readings: make(chan reading)}
+	n := &Tracker{c: o.Source, capacity: o.Capacity, bound: bound, freeToo: o.Free, follow: o.Follow, decided: l.decided, log: o.Log, Readings: make(chan reading)}
 	if sameSource {
 		n.state, n.value, n.at, n.err, n.live, n.free, n.overflow = l.state, l.value, l.at, l.err, l.live, l.free, l.overflow
 	}
@@ -144,7 +146,7 @@ func (l *Tracker) Update(r reading) (changed bool) {
 		if l.state == unread {
 			l.setState(neutral, r.err)
 		}
-		return false
+		return l.passOn(r.at)
 	}
 	load := r.load
 	if l.bound > 0 {
@@ -159,28 +161,32 @@ func (l *Tracker) Update(r reading) (changed bool) {
 		load = smooth(l.value, load, r.at.Sub(l.at), l.c.Smooth)
 	}
 	was, moved := l.state, l.freeToo && l.free.update(load, cmp.Or(l.live, l.capacity), r.at.Sub(l.at))
-	moved = l.passOn(load, r.at.Sub(l.at)) || moved
 	l.value, l.at = load, r.at
+	moved = l.passOn(r.at) || moved
 	if was != fresh {
 		l.setState(fresh, errors.New("read"))
 	}
 	return was != fresh || moved || math.Abs(l.value-l.published) > loadStep*l.published
 }
 
-// passOn decides which part of its clients the region passes on, and says whether this changed.
-func (l *Tracker) passOn(load float64, lasted time.Duration) (changed bool) {
+// passOn decides which clients the region passes on, after each reading, even if it failed. It says whether the decision or the expected load changed.
+func (l *Tracker) passOn(now time.Time) (changed bool) {
 	if l.follow.Target == 0 {
+		l.overflow = overflow.Controller{}
 		return false
 	}
-	lasted = min(lasted, l.c.MaxAge)
-	demand, ok := l.follow.Demand()
-	if !ok {
+	r := overflow.Region{Load: l.value, Unread: l.err != nil, Capacity: cmp.Or(l.live, l.capacity), Target: l.follow.Target, Delay: l.follow.TTL/2 + l.c.Smooth}
+	if l.decided.IsZero() {
+		l.overflow.Resume(l.follow.Saved, r)
+		l.decided = now
+	}
+	lasted := min(now.Sub(l.decided), l.c.MaxAge)
+	l.decided = now
+	var ok bool
+	if r.Demand, ok = l.follow.Demand(); !ok {
 		return l.overflow.Forget(lasted)
 	}
-	l.demand = demand
-	return l.overflow.Update(overflow.Region{
-		Load: load, Capacity: cmp.Or(l.live, l.capacity), Target: l.follow.Target, Delay: l.follow.TTL/2 + l.c.Smooth, Demand: demand,
-	}, lasted)
+	return l.overflow.Update(r, lasted) || math.Abs(l.overflow.Expected()-l.expected) > loadStep*l.expected
 }
 
 // smooth moves an exponentially weighted average towards a value that was read after a time. The weight of what was before falls
@@ -227,15 +233,15 @@ func (l *Tracker) setState(s state, cause error) {
 
 // AddTo puts the load into a status that is about to be published.
 func (l *Tracker) AddTo(s *health.Status) {
-	l.published, l.live = l.value, s.Capacity
+	l.published, l.expected, l.live = l.value, l.overflow.Expected(), s.Capacity
 	if l.known() {
 		if l.freeToo {
 			s.Free = l.free.reported
 		}
 		s.Load, s.HasLoad, s.LoadStale, s.LoadRead = l.value, true, l.state == stale, l.at
-		if l.overflow.Began() {
-			s.Overflow, s.Expected = health.Overflow(l.overflow.Part()), l.overflow.Expected(l.demand)
-		}
+	}
+	if l.overflow.Decided() {
+		s.Overflow, s.Expected = l.overflow.Decision().Encode(), l.expected
 	}
 }
 

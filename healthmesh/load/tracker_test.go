@@ -183,3 +183,18 @@ func TestReloadKeepsLoad(t *testing.T) {
 		}
 	}
 }
+
+// After a restart, an agent reports its saved decision before any director has told the demand, unless the region is no longer full.
+func TestTheSavedDecision(t *testing.T) {
+	const saved = health.AllGuests + 0.25
+	for load, want := range map[float64]uint16{78: saved.Encode(), 30: 0} {
+		l := Tracker{capacity: 100, log: slog.New(slog.DiscardHandler), follow: Follow{
+			Target: 0.8, Saved: saved, Demand: func() (health.Demand, bool) { return health.Demand{}, false },
+		}}
+		l.Update(reading{load: load, at: time.Now()})
+		var s health.Status
+		if l.AddTo(&s); s.Overflow != want {
+			t.Errorf("with a load of %g, the agent reports the overflow %d, want %d", load, s.Overflow, want)
+		}
+	}
+}

@@ -12,26 +12,37 @@ import (
 	"github.com/nearcast/nearcast/healthmesh/health"
 )
 
+// The model of the load.
 const (
 	connections = 90 * time.Second // how long connections last after the answer has changed, at most. Longer ones make the load swing: see docs/STEERING.md
 	smooth      = 5 * time.Second  // time constant for the load of a client
-	release     = time.Minute      // time constant for taking clients back. If regions did it at once, full neighbours would pass the same clients to and fro
 	stages      = 4                // of the model: more of them make the delay sharper
 	few         = 0.005            // a region with a smaller part of all clients does not know their load well. So the average client of all regions counts, too
 	heaviest    = 5                // clients of one region can cause so many times the load of an average client
-	forgets     = 10 * time.Minute // without news of the demand, a region takes back all of its clients in this time at most
-	step        = 0.02             // the least change of the part that is passed on, since each change moves clients
+	forgets     = 10 * time.Minute // how long the model works without a measured load. The region then needs the same time to take back all of its own clients
+)
+
+// The decision. All clients of a resolver move together, so a region can rarely have exactly the load that it wants.
+const (
+	above, below = 0.02, 0.06       // how much the expected load may differ from the wanted one, as a part of it, before clients move
+	release      = 2 * time.Minute  // time constant for taking clients back. Otherwise, a large resolver would move back and forth
+	negotiation  = 15 * time.Second // after it became full, a region takes clients back at once for so long. Regions need some seconds to share the clients of a failed one
+	heavyGuests  = 2.5              // new guests may bring so many times their expected load
+	tolerance    = 1.1              // even then, the load must stay within so many times the wanted one
+	forgetStep   = 0.02             // of the overflow: see Forget
 )
 
 // A Controller is the state of the decision. The zero Controller passes on nothing.
 type Controller struct {
-	early, late delayed // the part of all clients that the region had, if connections end at once, and if they last long
-	perPart     float64 // the load if the region had all clients; 0: not known
-	part        float64 // the decision
-
-	begun        bool
+	early, late  delayed // the part of all clients that the region had, if connections end at once, and if they last long
+	perPart      float64 // the load if the region had all clients; 0: not known
 	share, moved float64 // of the last demand
-	forgotten    float64 // see Forget
+	begun        bool
+
+	decision   health.Overflow
+	negotiated time.Duration // how much of the time for negotiation is used
+	unread     time.Duration // since the last measured load
+	forgotten  float64       // see Forget
 }
 
 // delayed is what a value was a while ago. Each stage follows the one before it.
@@ -72,18 +83,26 @@ func (c *Controller) rescale(d *health.Demand) {
 	c.share, c.moved, c.forgotten = d.Share, d.Moved, 0
 }
 
-// Began says whether the controller has decided anything.
-func (c *Controller) Began() bool { return c.begun }
+// Resume continues with the decision of the agent's last process, until directors tell the demand. If the load is far below the target, this decision is out of date.
+func (c *Controller) Resume(last health.Overflow, r Region) {
+	if !c.begun && tolerance*r.Load >= r.Target*r.Capacity {
+		c.decision = last
+	}
+}
 
-// Part returns the part of the clients to pass on, 0 to 1.
-func (c *Controller) Part() float64 { return c.part }
+// Decided says whether the controller has a decision.
+func (c *Controller) Decided() bool { return c.begun || c.decision > 0 }
+
+// Decision returns which clients the region passes on.
+func (c *Controller) Decision() health.Overflow { return c.decision }
 
 // Expected returns the load when all clients have followed the answers, 0 if it is not known.
-func (c *Controller) Expected(d health.Demand) float64 { return c.perPart * d.Share }
+func (c *Controller) Expected() float64 { return c.perPart * c.share }
 
 // A Region is what the decision depends on.
 type Region struct {
 	Load, Capacity float64
+	Unread         bool          // the load cannot be read now
 	Target         float64       // the part of the capacity above which the region passes on clients
 	Delay          time.Duration // until the load shows that the answers have changed, without the connections
 	Demand         health.Demand
@@ -91,42 +110,70 @@ type Region struct {
 
 // Update takes what a region was like for some time since the last call, and says whether the decision changed.
 func (c *Controller) Update(r Region, lasted time.Duration) (changed bool) {
+	if c.unread += lasted; !r.Unread {
+		c.unread = 0
+	} else if !c.begun || c.unread >= forgets {
+		c.perPart, c.share = 0, 0
+		return c.Forget(lasted)
+	}
 	d := &r.Demand
 	c.rescale(d)
 	if !c.begun {
 		c.begin(d.Share)
-		c.part, c.begun = d.Passed, true // perhaps by the agent's last process
+		c.decision, c.begun = d.Passed, true // perhaps by the agent's last process
 	}
-	had, hadOnce := c.early.follow(d.Share, lasted, r.Delay), c.late.follow(d.Share, lasted, r.Delay+connections/2)
-	load := r.Load + few*d.Total
-	least, greatest := load/(max(had, hadOnce)+few), load/(min(had, hadOnce)+few)
-	if c.perPart == 0 {
-		c.perPart = least
+	early, late := c.early.follow(d.Share, lasted, r.Delay), c.late.follow(d.Share, lasted, r.Delay+connections/2)
+	if !r.Unread {
+		c.estimate(&r, min(early, late), max(early, late), lasted)
 	}
-	// Nobody knows how long connections last. So the estimate changes only if the load cannot be explained by any duration.
-	c.perPart = approach(c.perPart, min(max(c.perPart, least), greatest), lasted, smooth)
-	c.perPart = min(c.perPart, heaviest*max(d.Total, r.Load))
-	part, movable := 0.0, d.Most-d.Least
-	if movable > 0 && c.perPart > 0 {
-		room := health.AllowedUse(r.Target, d.Level) * r.Capacity / c.perPart // the part of all clients that the region can have
-		part = min(max(d.Passed+(d.Share-room)/movable, 0), health.MostPassedOn)
+	was := c.decision
+	if was > 0 {
+		c.negotiated = min(c.negotiated+lasted, negotiation)
+	} else { // slowly, so that a region near its target does not negotiate all the time
+		c.negotiated = max(c.negotiated-lasted/(release/negotiation), 0)
 	}
-	if part == c.part || part > 0 && math.Abs(part-c.part) < step {
-		return false
-	}
-	if part < c.part && c.part > step { // It passes on clients at once, but takes them back slowly.
-		part = approach(c.part, part, lasted, release)
-	}
-	c.part = part
-	return true
+	c.decision = c.decide(&r, late, lasted)
+	return c.decision != was
 }
 
-// Forget lets the region take its clients back slowly, because nobody has told the demand for some time. It says whether the decision changed.
+// estimate corrects the load of a client. The region now has between least and most of all clients, because nobody knows how long connections last. So the estimate
+// changes only if no number between these two explains the load.
+func (c *Controller) estimate(r *Region, least, most float64, lasted time.Duration) {
+	perPart := func(share float64) float64 { return (r.Load + max(few-share, 0)*r.Demand.Total) / max(share, few) }
+	low, high := perPart(most), perPart(least)
+	if c.perPart == 0 {
+		c.perPart = low
+	}
+	c.perPart = approach(c.perPart, min(max(c.perPart, low), high), lasted, smooth)
+	c.perPart = min(c.perPart, heaviest*max(r.Demand.Total, r.Load))
+}
+
+// decide returns the next decision. arrived is the part of all clients whose load the agents have certainly seen. The other variables are parts of all clients, too.
+func (c *Controller) decide(r *Region, arrived float64, lasted time.Duration) health.Overflow {
+	if c.perPart == 0 {
+		return 0
+	}
+	d := &r.Demand
+	asking := d.Share + d.PassedOn(d.Passed)
+	room := health.AllowedUse(r.Target, d.Level) * r.Capacity / c.perPart
+	// A query does not show how many users are behind it. So the last guests come step by step, unless the other regions are just as full.
+	guestRoom := max(arrived+(tolerance*room-arrived)/heavyGuests, health.AllowedUse(0, d.Level)*r.Capacity/c.perPart)
+	now, wanted := d.PassedOn(c.decision), max(asking-room, min(asking-guestRoom, d.Guests))
+	switch {
+	case wanted > now+above*room, wanted < now && c.negotiated < negotiation:
+		return d.ToPassOn(wanted)
+	case wanted < now-below*room, wanted <= 0:
+		return d.ToPassOn(approach(now, wanted, lasted, release))
+	}
+	return c.decision
+}
+
+// Forget lets the region take its clients back slowly, because the demand or the load is not known. It says whether the decision changed.
 func (c *Controller) Forget(lasted time.Duration) (changed bool) {
-	if c.forgotten += lasted.Seconds() / forgets.Seconds(); c.forgotten < step || c.part == 0 {
+	if c.forgotten += lasted.Seconds() / forgets.Seconds(); c.forgotten < forgetStep || c.decision == 0 {
 		return false
 	}
-	c.part, c.forgotten = max(c.part-c.forgotten, 0), 0
+	c.decision, c.forgotten = max(c.decision-health.Overflow(c.forgotten), 0), 0
 	return true
 }
 

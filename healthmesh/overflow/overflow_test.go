@@ -22,22 +22,22 @@ func TestAFullRegionSettles(t *testing.T) {
 				if s >= 300 {
 					all = 400
 				}
-				shares[s] = 0.3 * (1 - c.Part())
+				shares[s] = 0.3 * (1 - c.Decision().Own())
 				followed := 0.0
 				for ago := range ttl + connections {
 					followed += shares[max(s-ago, 0)] / float64(ttl+connections)
 				}
-				before := c.Part()
+				before := c.Decision().Own()
 				load = all * followed
 				c.Update(Region{Load: load, Capacity: 100, Target: 0.8, Delay: ttl * time.Second / 2, Demand: health.Demand{
-					Share: shares[s], Moved: shares[s] - shares[0], Most: 0.3, Passed: before, Total: all,
+					Share: shares[s], Moved: shares[s] - shares[0], Movable: health.Movable{Own: 0.3}, Passed: c.Decision(), Total: all,
 				}}, time.Second)
-				if part := c.Part(); part != before && (part > before) != rising {
+				if part := c.Decision().Own(); part != before && (part > before) != rising {
 					rising = !rising
 					turns++
 				}
 				if settled := s >= 300+5*(ttl+connections); settled && math.Abs(load-80) > 8 {
-					t.Fatalf("after %d s, the load is %.0f, and the region passes on %.0f %%", s-300, load, 100*c.Part())
+					t.Fatalf("after %d s, the load is %.0f, and the region passes on %.0f %%", s-300, load, 100*c.Decision().Own())
 				}
 			}
 			if turns > 4 {
@@ -54,11 +54,11 @@ func TestAnIdleRegionTakesClients(t *testing.T) {
 	for range 600 {
 		c.Update(r, time.Second)
 	}
-	r.Demand.Share, r.Demand.Most = 0.3, 0.3
+	r.Demand.Share, r.Demand.Own = 0.3, 0.3
 	for s := range 60 {
 		r.Load = float64(s) / 2
-		if c.Update(r, time.Second); c.Part() > 0 {
-			t.Fatalf("after %d s, with a load of %.0f, it passes on %.0f %%", s, r.Load, 100*c.Part())
+		if c.Update(r, time.Second); c.Decision().Own() > 0 {
+			t.Fatalf("after %d s, with a load of %.0f, it passes on %.0f %%", s, r.Load, 100*c.Decision().Own())
 		}
 	}
 }
@@ -66,11 +66,11 @@ func TestAnIdleRegionTakesClients(t *testing.T) {
 // After a restart, an agent goes on with the part that directors still apply.
 func TestARestartChangesNothing(t *testing.T) {
 	var c Controller
-	r := Region{Load: 80, Capacity: 100, Target: 0.8, Delay: 15 * time.Second, Demand: health.Demand{Share: 0.2, Most: 0.3, Passed: 1. / 3, Total: 400}}
+	r := Region{Load: 80, Capacity: 100, Target: 0.8, Delay: 15 * time.Second, Demand: health.Demand{Share: 0.2, Movable: health.Movable{Own: 0.3}, Passed: health.AllGuests + 1./3, Total: 400}}
 	for range 60 {
 		c.Update(r, time.Second)
-		if math.Abs(c.Part()-1./3) > step {
-			t.Fatalf("it passes on %.2f", c.Part())
+		if math.Abs(c.Decision().Own()-1./3) > above {
+			t.Fatalf("it passes on %.2f", c.Decision().Own())
 		}
 	}
 }
@@ -78,19 +78,19 @@ func TestARestartChangesNothing(t *testing.T) {
 // If no director tells the demand any more, the region takes its clients back in small steps.
 func TestWithoutNewsTheRegionTakesItsClientsBack(t *testing.T) {
 	var c Controller
-	c.Update(Region{Load: 80, Capacity: 100, Target: 0.8, Demand: health.Demand{Share: 0.2, Most: 0.3, Passed: 0.5, Total: 400}}, time.Second)
+	c.Update(Region{Load: 80, Capacity: 100, Target: 0.8, Demand: health.Demand{Share: 0.2, Movable: health.Movable{Own: 0.3}, Passed: health.AllGuests + 0.5, Total: 400}}, time.Second)
 	changes := 0
 	for range int(forgets / time.Second) {
-		before := c.Part()
+		before := c.Decision().Own()
 		if c.Forget(time.Second) {
 			changes++
 		}
-		if before-c.Part() > 2*step {
-			t.Fatalf("from %.2f to %.2f", before, c.Part())
+		if before-c.Decision().Own() > 2*forgetStep {
+			t.Fatalf("from %.2f to %.2f", before, c.Decision().Own())
 		}
 	}
-	if c.Part() != 0 || changes > 1/step {
-		t.Errorf("it passes on %.2f after %d changes", c.Part(), changes)
+	if c.Decision().Own() != 0 || changes > 1/forgetStep {
+		t.Errorf("it passes on %.2f after %d changes", c.Decision().Own(), changes)
 	}
 }
 
@@ -100,14 +100,34 @@ func TestTheFirstQueriesMoveNobody(t *testing.T) {
 	r := Region{Load: 40, Capacity: 100, Target: 0.8, Delay: 25 * time.Second, Demand: health.Demand{Total: 150}}
 	for s := range 600 {
 		if s == 20 {
-			r.Demand.Share, r.Demand.Before, r.Demand.Most = 0.05, 0.05, 0.05
+			r.Demand.Share, r.Demand.Before, r.Demand.Own = 0.05, 0.05, 0.05
 		}
 		if s >= 40 {
 			share := min(0.01*float64(s-34), 0.3)
-			r.Demand.Share, r.Demand.Before, r.Demand.Most = share, share, share
+			r.Demand.Share, r.Demand.Before, r.Demand.Own = share, share, share
 		}
-		if c.Update(r, time.Second); c.Part() > 0 {
-			t.Fatalf("after %d s, it passes on %.0f %%", s, 100*c.Part())
+		if c.Update(r, time.Second); c.Decision().Own() > 0 {
+			t.Fatalf("after %d s, it passes on %.0f %%", s, 100*c.Decision().Own())
+		}
+	}
+}
+
+// A neighbour fails. The region passes on the guests for which it has no room, and keeps its own clients. It does this even if it cannot read its load, but not for ever.
+func TestGuestsArePassedOnFirst(t *testing.T) {
+	for _, unread := range []bool{false, true} {
+		var c Controller
+		r := Region{Load: 60, Capacity: 100, Target: 0.8, Delay: 15 * time.Second, Demand: health.Demand{Share: 0.2, Movable: health.Movable{Own: 0.2}, Total: 300}}
+		c.Update(r, time.Second)
+		r.Unread, r.Demand.Share, r.Demand.Moved, r.Demand.Guests = unread, 0.4, 0.2, 0.2
+		c.Update(r, time.Second)
+		if o := c.Decision(); o.Own() > 0 || o.Guests() < 2./3 || o.Guests() > 0.9 {
+			t.Errorf("it passes on %.2f of its guests and %.2f of its own clients, want a little more than two thirds and none", o.Guests(), o.Own())
+		}
+		for range 2 * forgets / time.Second {
+			c.Update(r, time.Second)
+		}
+		if unread && (c.Decision() > 0 || c.Expected() > 0) {
+			t.Errorf("long after the last reading, the overflow is %.2f and the expected load %.0f, want none", c.Decision(), c.Expected())
 		}
 	}
 }

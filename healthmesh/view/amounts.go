@@ -20,11 +20,11 @@ func (c *merger) setAmounts(r *Region, fresh []*KnownAgent) {
 	r.Load, r.HasLoad, r.LoadStale = bounded(a.load), a.hasLoad, a.stale
 	r.Free, r.Suppressed, r.Failing = a.free, a.suppressed, a.failing
 	if r.Expected = bounded(a.expected); a.overflow > 0 {
-		r.Overflow, r.overflowed = health.Ratio(a.overflow), c.now
+		r.Overflow, r.overflowed = health.DecodeOverflow(a.overflow), c.now
 	}
 }
 
-// OverflowKept is how long a full region passes on clients after its agents stopped saying so. They may only restart, or fail to read the load for a while. But a region
+// OverflowKept is how long a full region passes on clients after its agents stopped saying so. They may only restart. But a region
 // whose agents are gone for good must get its clients back.
 const OverflowKept = 10 * time.Minute
 
@@ -41,6 +41,8 @@ type regionLoad struct {
 func loadOf(agents []*KnownAgent) (a regionLoad) {
 	var capacities, loads, free, expected []float64
 	var overflows []uint16
+	// An agent that cannot read the load only estimates it. Its decision counts only if no other agent knows more.
+	measured := slices.ContainsFunc(agents, func(a *KnownAgent) bool { return a.lastPart().HasLoad && a.lastPart().Overflow > 0 })
 	for _, agent := range agents {
 		p := agent.lastPart()
 		a.suppressed += p.Suppressed
@@ -53,7 +55,7 @@ func loadOf(agents []*KnownAgent) (a regionLoad) {
 		if p.Free > 0 {
 			free = append(free, float64(p.Free)/math.MaxUint16)
 		}
-		if p.Overflow > 0 {
+		if p.Overflow > 0 && p.HasLoad == measured {
 			overflows, expected = append(overflows, p.Overflow), append(expected, p.Expected)
 		}
 		for _, p := range agent.parts {

@@ -53,14 +53,14 @@ func TestAFullRegionWithoutAgents(t *testing.T) {
 		for _, region := range []string{"a", "b"} {
 			r := wire.Report{Agent: region, Region: region, Numbering: wire.Numbering{Incarnation: 1, Sequence: uint64(i + 1)}, Elapsed: uint64(c.after.Milliseconds()), Parts: 1, HasLoad: true}
 			if region == "a" && c.says >= 0 {
-				r.Overflow = health.Overflow(c.says)
+				r.Overflow = health.Overflow(c.says).Encode()
 			}
 			if region == "b" || c.says >= 0 {
 				tab.Apply(&wire.Part{Report: r, At: now}, nil, now)
 			}
 		}
 		states = MergeReports(tab, states, planOf("a b"), worldLease, now)
-		if got := states.Regions["a"].Overflow; math.Abs(got-c.want) > 0.001 {
+		if got := states.Regions["a"].Overflow; math.Abs(float64(got)-c.want) > 0.001 {
 			t.Errorf("after %v, the region passes on %v, want %v", c.after, got, c.want)
 		}
 	}
@@ -104,6 +104,23 @@ func TestReportedLoadIsBounded(t *testing.T) {
 		s := wire.SplitReport(wire.Report{Agent: "x", Region: "a"}, health.Status{Capacity: c.capacity, Load: c.load, HasLoad: true}, time.Now())
 		if s[0].Load != c.want {
 			t.Errorf("capacity %v, load %v: reported as %v, want %v", c.capacity, c.load, s[0].Load, c.want)
+		}
+	}
+}
+
+// The decision of an agent that cannot read the load counts only if no other agent can read it.
+func TestAgentsWithALoadDecide(t *testing.T) {
+	for reads, want := range map[bool]health.Overflow{true: health.AllGuests, false: 0} {
+		now, tab := time.Now(), NewTable(worldLease)
+		for _, r := range []wire.Report{
+			{Agent: "a1", HasLoad: reads, Overflow: health.AllGuests.Encode()},
+			{Agent: "a2", Overflow: health.Overflow(0).Encode()},
+		} {
+			r.Region, r.Numbering, r.Parts = "a", wire.Numbering{Incarnation: 1, Sequence: 1}, 1
+			tab.Apply(&wire.Part{Report: r, At: now}, nil, now)
+		}
+		if got := MergeReports(tab, States{Start: now}, planOf("a"), worldLease, now).Regions["a"].Overflow; got != want {
+			t.Errorf("a1 reads the load: %v. The overflow is %v, want %v", reads, got, want)
 		}
 	}
 }

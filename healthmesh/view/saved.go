@@ -12,7 +12,7 @@ type SavedRegion struct {
 	LastWord  health.Stamp                   `json:"last_word,omitempty"` // of the newest report of the region's agents
 	Left      bool                           `json:"left,omitempty"`      // that report says that its agent leaves
 	Capacity  float64                        `json:"capacity"`
-	Overflow  float64                        `json:"overflow,omitempty"`
+	Overflow  health.Overflow                `json:"overflow,omitempty"`
 	Endpoints map[health.EndpointID]Endpoint `json:"endpoints,omitempty"`
 }
 
@@ -37,7 +37,7 @@ func RestoreRegions(saved map[string]SavedRegion) map[string]*Region {
 			e.Overruled = e.OwnFailure != ""
 			endpoints[id] = e
 		}
-		all[name] = &Region{name: name, OutOfDate: true, LastReport: r.LastWord, AgentsLeft: r.Left, Capacity: health.Amount(r.Capacity), Overflow: min(health.Amount(r.Overflow), 1), Endpoints: endpoints}
+		all[name] = &Region{name: name, OutOfDate: true, LastReport: r.LastWord, AgentsLeft: r.Left, Capacity: health.Amount(r.Capacity), Overflow: min(max(r.Overflow, 0), health.MaxOverflow), Endpoints: endpoints}
 	}
 	return all
 }

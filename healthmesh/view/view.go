@@ -28,19 +28,19 @@ type View struct {
 
 // A Region is what a director knows of one region.
 type Region struct {
-	Silent     bool      // no agent of the region was heard for the lease: other regions decide on its endpoints
-	OutOfDate  bool      // Endpoints may be out of date: they are from disk, or a freeze keeps them
-	Heard      time.Time // when the last new report came, here or at the peer that passed it on; monotonic, zero if never
-	Agents     []string  // names of the agents that are heard
-	Capacity   float64   // live capacity; 0 if never reported
-	Failing    string    // the backends that fail, and why, as an agent says; "" if all work
-	Load       float64   // in the unit of capacity
-	HasLoad    bool      // a load is reported now
-	LoadStale  bool      // Load is old: the agents cannot read a new one
-	Free       float64   // the free part of Capacity, 0 to 1; 0: not reported
-	Expected   float64   // the load when all clients have followed the answers; 0: not reported
-	Overflow   float64   // the part of its clients that it passes on to other regions because it is full, 0 to 1
-	Suppressed uint32    // changes of its endpoints that flap damping suppressed
+	Silent     bool            // no agent of the region was heard for the lease: other regions decide on its endpoints
+	OutOfDate  bool            // Endpoints may be out of date: they are from disk, or a freeze keeps them
+	Heard      time.Time       // when the last new report came, here or at the peer that passed it on; monotonic, zero if never
+	Agents     []string        // names of the agents that are heard
+	Capacity   float64         // live capacity; 0 if never reported
+	Failing    string          // the backends that fail, and why, as an agent says; "" if all work
+	Load       float64         // in the unit of capacity
+	HasLoad    bool            // a load is reported now
+	LoadStale  bool            // Load is old: the agents cannot read a new one
+	Free       float64         // the free part of Capacity, 0 to 1; 0: not reported
+	Expected   float64         // the load when all clients have followed the answers; 0: not reported
+	Overflow   health.Overflow // the clients that it passes on to other regions because it is full
+	Suppressed uint32          // changes of its endpoints that flap damping suppressed
 	Endpoints  map[health.EndpointID]Endpoint
 	Order      *health.Order            // of drain, pin-up or pin-down, in force; nil if none
 	Drained    float64                  // progress of a drain, 0 to 1, in steps of 1/64; 0 without a drain

@@ -38,7 +38,7 @@ type SignedDemand struct {
 }
 
 func (d *Demand) amounts() []*float64 {
-	return []*float64{&d.Queries, &d.Share, &d.Before, &d.Most, &d.Least, &d.Passed, &d.Total, &d.Level}
+	return []*float64{&d.Queries, &d.Share, &d.Before, &d.Guests, &d.Own, (*float64)(&d.Passed), &d.Total, &d.Level}
 }
 
 // DecodeDemand reads a message of KindDemand. It also returns the part that is signed, and the signature.
@@ -50,7 +50,7 @@ func DecodeDemand(b []byte) (d Demand, body, signature []byte, err error) {
 	for _, f := range d.amounts() {
 		*f = r.amount()
 	}
-	if r.Err == nil && max(d.Share, d.Before, d.Most, d.Least, d.Passed) > 1 {
+	if r.Err == nil && (max(d.Share, d.Before, d.Guests, d.Own) > 1 || !d.Passed.Valid()) {
 		r.Err = fmt.Errorf("demand with parts above 1: %+v", d.Demand)
 	}
 	if r.Err == nil && (math.IsNaN(d.Moved) || math.IsInf(d.Moved, 0)) {

@@ -26,7 +26,7 @@ const (
 	KindReport  = 1
 	KindOrder   = 2
 	KindKeyring = 3
-	KindDemand  = 5 // earlier builds sent 4, without Life and Moved
+	KindDemand  = 6 // earlier builds sent 4 and 5, with other fields
 )
 
 // stateVersion is the first byte of what push/pull carries:

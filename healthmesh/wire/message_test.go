@@ -153,7 +153,7 @@ func TestOrdersAreBounded(t *testing.T) {
 // A demand is read as it was written. Damaged ones, and those with impossible parts, are refused.
 func TestDemandRoundTrip(t *testing.T) {
 	by := NewIdentity()
-	d := Demand{Director: "ns1", Region: "eu", Life: 5, Number: 7, Queries: 12.5, Demand: health.Demand{Share: 0.25, Before: 0.375, Moved: -2.5, Most: 0.5, Least: 0.125, Passed: 0.5, Total: 300, Level: 1.5}}
+	d := Demand{Director: "ns1", Region: "eu", Life: 5, Number: 7, Queries: 12.5, Demand: health.Demand{Share: 0.25, Before: 0.375, Moved: -2.5, Movable: health.Movable{Own: 0.5, Guests: 0.125}, Passed: 0.5, Total: 300, Level: 1.5}}
 	b := EncodeDemand(&d, by)
 	m, err := DecodePacket(b, time.Now())
 	if err != nil || m.Demand.Demand != d || !KeysOf([]PublicKey{by.Public()}).Verify(ContextDemand, m.Demand.Body, m.Demand.Signature) {

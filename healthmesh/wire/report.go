@@ -109,9 +109,9 @@ func SplitReport(r Report, s health.Status, born time.Time) []Report {
 	r.Capacity, r.HasLoad, r.LoadStale, r.Suppressed = health.Amount(s.Capacity), s.HasLoad, s.HasLoad && s.LoadStale, s.Suppressed
 	if s.HasLoad {
 		r.Load, r.Free = health.BoundLoad(health.Amount(s.Load), r.Capacity), s.Free
-		if r.Overflow = s.Overflow; r.Overflow > 0 {
-			r.Expected = health.BoundLoad(health.Amount(s.Expected), r.Capacity)
-		}
+	}
+	if r.Overflow = s.Overflow; r.Overflow > 0 {
+		r.Expected = health.BoundLoad(health.Amount(s.Expected), r.Capacity)
 	}
 	chunks := slices.Collect(slices.Chunk(all, endpointsPerPart))
 	failing := health.ValidText(s.Failing, health.MaxFailing) && len(chunks) < MaxParts
@@ -241,7 +241,7 @@ func DecodeReport(b []byte) (r Report, body, signature []byte, err error) {
 	}
 	body, signature = b[:len(b)-rest], b[len(b)-rest:]
 	switch {
-	case flags&^flagsKnown != 0 || !r.HasLoad && (r.Load != 0 || r.LoadStale || r.Free != 0 || r.Overflow != 0),
+	case flags&^flagsKnown != 0 || !r.HasLoad && (r.Load != 0 || r.LoadStale || r.Free != 0),
 		(flags&flagFree != 0) != (r.Free != 0) || (flags&flagOverflow != 0) != (r.Overflow != 0) || (flags&flagAhead != 0) != (r.Ahead != 0):
 		return Report{}, nil, nil, fmt.Errorf("report with flags %#x and load %v", flags, r.Load)
 	case r.Failing != "" && len(r.Endpoints) > 0:
