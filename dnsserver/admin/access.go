@@ -10,11 +10,22 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+
+	"github.com/nearcast/nearcast/internal/loglimit"
 )
 
-// maxRefused is how many log lines a minute are about refused requests, because a refused client may send many. Requests to
-// read count separately: a scraper without a token must not hide somebody who tries to give orders.
-const maxRefused = 1
+// How many log lines a minute are about refused requests, because a refused client may send many.
+const (
+	maxRefused          = 1
+	maxRefusedWithToken = 20 // such a line names somebody, so it is worth more
+)
+
+// refusalLogs have a limit each. So a scraper without a token does not hide somebody who tries to give orders, and a stranger does not hide the owner of a token.
+type refusalLogs struct{ reads, changes, changesWithToken *loglimit.Limiter }
+
+func newRefusalLogs(log *slog.Logger) refusalLogs {
+	return refusalLogs{loglimit.New(log, maxRefused), loglimit.New(log, maxRefused), loglimit.New(log, maxRefusedWithToken)}
+}
 
 // allow passes the requests of clients that have a role. A client has it by its token, or because it is a program on
 // this host. Everybody may read, unless there is a token for reading, or only this host reaches the server.
@@ -35,7 +46,11 @@ func (s *Server) allow(role Role, next http.Handler) http.Handler {
 			return
 		case !isLocal(r):
 			w.Header().Set("WWW-Authenticate", "Bearer")
-			s.refuse(w, r, http.StatusUnauthorized, "this needs a token with the role "+string(role)+". Use --token-file")
+			why := "this needs a token with the role " + string(role) + ". Use --token-file"
+			if r.Header.Get("Authorization") != "" {
+				why = "this director does not know the token. Use one from its admin_token_file"
+			}
+			s.refuse(w, r, http.StatusUnauthorized, why)
 			return
 		case !isAddress(r.Host):
 			s.refuse(w, r, http.StatusForbidden, "without a token, use the director's address or localhost in the URL, not another name")
@@ -54,13 +69,12 @@ func (s *Server) readersNeedToken() bool {
 
 // refuse sends an error and closes the connection.
 func (s *Server) refuse(w http.ResponseWriter, r *http.Request, code int, why string) {
-	who := "unknown"
+	who, refused := "unknown", s.refused.changes
 	if t := s.token(r); t != nil {
-		who = t.Name
+		who, refused = t.Name, s.refused.changesWithToken
 	}
-	refused := s.refused
 	if r.Method == http.MethodGet {
-		refused = s.refusedReads
+		refused = s.refused.reads
 	}
 	refused.Log(slog.LevelWarn, audit, Caller{who, r.RemoteAddr}.attributes(short(r.Method+" "+r.URL.Path), "refused: "+why)...)
 	w.Header().Set("Connection", "close")

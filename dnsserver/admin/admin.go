@@ -25,7 +25,6 @@ import (
 	"github.com/nearcast/nearcast/healthmesh"
 	"github.com/nearcast/nearcast/healthmesh/health"
 	"github.com/nearcast/nearcast/healthmesh/view"
-	"github.com/nearcast/nearcast/internal/loglimit"
 	"github.com/nearcast/nearcast/steer"
 	"github.com/nearcast/nearcast/zones"
 )
@@ -76,7 +75,7 @@ type Server struct {
 	host  string // this host's name
 	http  *http.Server
 
-	refused, refusedReads *loglimit.Limiter
+	refused refusalLogs
 }
 
 // Listen binds the address.
@@ -89,7 +88,7 @@ func Listen(o Options) (*Server, error) {
 	if err != nil {
 		host = "unknown"
 	}
-	s := &Server{o: o, host: host, refused: loglimit.New(o.Log, maxRefused), refusedReads: loglimit.New(o.Log, maxRefused), ln: newListener(ln), local: isLoopback(ln.Addr().String())}
+	s := &Server{o: o, host: host, refused: newRefusalLogs(o.Log), ln: newListener(ln), local: isLoopback(ln.Addr().String())}
 	foreign := http.NewCrossOriginProtection() // a page in an operator's browser must not be able to give orders
 	foreign.SetDenyHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		s.refuse(w, r, http.StatusForbidden, "the request comes from a web page of another site")

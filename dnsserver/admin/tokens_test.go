@@ -10,7 +10,6 @@ import (
 	"testing"
 
 	"github.com/nearcast/nearcast/healthmesh"
-	"github.com/nearcast/nearcast/internal/loglimit"
 )
 
 // A web page whose name leads to loopback cannot read anything.
@@ -135,7 +134,7 @@ func logOf(s *Server) *bytes.Buffer {
 		}
 		return a
 	}}))
-	s.refused, s.refusedReads = loglimit.New(s.o.Log, maxRefused), loglimit.New(s.o.Log, maxRefused)
+	s.refused = newRefusalLogs(s.o.Log)
 	return &log
 }
 
@@ -146,12 +145,15 @@ func TestRefusalsAreLoggedOnce(t *testing.T) {
 	log := logOf(s)
 	s.o.Tokens = func() []Token { return []Token{{"ann", Operate, "secret"}, {"prometheus", Read, "reads"}} }
 	for range 100 {
-		ask(s, "GET /metrics", "192.0.2.1:1234", "guess")
+		ask(s, "GET /metrics", "192.0.2.1:1234", "")
 		ask(s, "POST /api/v1/reload", "192.0.2.1:1234", "guess")
 	}
 	if got, want := log.String(), `level=WARN msg=audit who=unknown from=192.0.2.1:1234 what="GET /metrics" effect="refused: this needs a token with the role read. Use --token-file"`+"\n"+
-		`level=WARN msg=audit who=unknown from=192.0.2.1:1234 what="POST /api/v1/reload" effect="refused: this needs a token with the role operate. Use --token-file"`+"\n"; got != want {
+		`level=WARN msg=audit who=unknown from=192.0.2.1:1234 what="POST /api/v1/reload" effect="refused: this director does not know the token. Use one from its admin_token_file"`+"\n"; got != want {
 		t.Errorf("%s\nwant %s", got, want)
+	}
+	if ask(s, "POST /api/v1/reload", "192.0.2.1:1234", "reads"); !strings.Contains(log.String(), "who=prometheus") {
+		t.Errorf("after many wrong tokens, the log does not name a known token that was refused:\n%s", log)
 	}
 }
 
