@@ -83,7 +83,7 @@ func Changes(before, after *Snapshot, v *view.View) []Change {
 		}
 		if was, is := before.openText(old), after.openText(svc); was != is {
 			words := map[bool]string{true: "open", false: "closed"}
-			all = appendChange(all, Change{From: words[was != ""], To: words[is != ""], Cause: is}, svc.Name)
+			all = appendChange(all, Change{From: words[before.failsOpen(old)], To: words[after.failsOpen(svc)], Cause: is}, svc.Name)
 		}
 	}
 	return all
@@ -148,6 +148,11 @@ func (b memberState) word(svc *zones.Service) string {
 
 func (s *Snapshot) member(svc *zones.Service, region string) int {
 	return slices.IndexFunc(svc.Members, func(m zones.Member) bool { return s.Set.Regions[m.Region].Name == region })
+}
+
+// failsOpen tells if some clients of a service get answers although none of their regions is up.
+func (s *Snapshot) failsOpen(svc *zones.Service) bool {
+	return s.noneUp(svc, allMembers(svc)) || slices.ContainsFunc(svc.Rules, func(r zones.Rule) bool { return r.Only && s.noneUp(svc, slices.Concat(r.Groups...)) })
 }
 
 // openText says which clients get answers although none of their regions is up, and what to do. It is "" if there are no such clients.

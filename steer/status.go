@@ -46,7 +46,7 @@ type EndpointStatus struct {
 func (s *Snapshot) Status(v *view.View) []ServiceStatus {
 	all, working := make([]ServiceStatus, len(s.Set.Services)), s.workingServices()
 	for i, svc := range s.Set.Services {
-		all[i] = ServiceStatus{Name: svc.Name, Policy: svc.Policy.String(), TTL: svc.TTL, Check: svc.CheckText, FailOpen: s.openText(svc) != "", Warnings: s.warnings(v, svc, working)}
+		all[i] = ServiceStatus{Name: svc.Name, Policy: svc.Policy.String(), TTL: svc.TTL, Check: svc.CheckText, FailOpen: s.failsOpen(svc), Warnings: s.warnings(v, svc, working)}
 		for j, m := range svc.Members {
 			b := s.members[i][j]
 			st := MemberStatus{
