@@ -12,8 +12,8 @@ import (
 	"github.com/nearcast/nearcast/zones"
 )
 
-// The regions of a group share client networks of these lengths. Larger networks let resolvers keep an answer for more clients. Of a million random clients of one
-// resolver, 35 % find a /20 in its cache, and 3 % a /24. Smaller networks make the shares more exact. With /20, half of a country's addresses are 48.5 to 51.5 %, on
+// The regions of a group share client networks of these lengths. Larger networks let resolvers keep an answer for more clients. In
+// TestSharedClientsHitTheCache, 65 % of the clients find a /20 in the cache, and 9 % a /24. Smaller networks make the shares more exact. With /20, half of a country's addresses are 48.5 to 51.5 %, on
 // average over the world's people.
 const (
 	shareBits4 = 20
