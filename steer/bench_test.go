@@ -2,6 +2,7 @@ package steer_test
 
 import (
 	"fmt"
+	"math/rand/v2"
 	"net/netip"
 	"slices"
 	"strings"
@@ -62,5 +63,28 @@ func BenchmarkChange(b *testing.B) {
 	for b.Loop() {
 		i++
 		last = steer.Build(steer.Input{Generation: uint64(i + 1), Rankings: rankings, View: views[i%2], Previous: last, Hurry: true})
+	}
+}
+
+// BenchmarkProve measures "nearcast prove" for 64 regions, at random places where people live.
+func BenchmarkProve(b *testing.B) {
+	for _, c := range []struct {
+		name     string
+		passesOn bool
+		load     float64
+	}{{"regions keep their clients", false, 0.33}, {"regions pass on clients", true, 0.33}, {"busy regions pass on clients", true, 0.7}, {"all regions are full", true, 0.85}} {
+		b.Run(c.name, func(b *testing.B) {
+			random, crowds := rand.New(rand.NewPCG(1, 2)), world().Crowds()
+			svc, regions := service("nearest"), map[string]zones.RegionConfig{}
+			for i := range 64 {
+				name, at := fmt.Sprint("r", i), crowds[random.IntN(len(crowds))]
+				regions[name] = zones.RegionConfig{Name: name, Location: []float64{at.Lat, at.Lon}, Capacity: 100, PassesOn: c.passesOn}
+				svc.Regions = append(svc.Regions, zones.MemberConfig{Region: name, Addresses: []string{fmt.Sprint("192.0.2.", i+1)}})
+			}
+			set := loadSetAt(b, regions, svc)
+			for b.Loop() {
+				steer.Rank(set, world()).Prove(c.load)
+			}
+		})
 	}
 }

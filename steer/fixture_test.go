@@ -42,6 +42,12 @@ var sites = map[string]zones.RegionConfig{
 // loadSet compiles a zone geo.example.com. with the given services and their regions.
 func loadSet(t testing.TB, services ...zones.ServiceConfig) *zones.Set {
 	t.Helper()
+	return loadSetAt(t, sites, services...)
+}
+
+// loadSetAt does the same with other regions than the usual ones.
+func loadSetAt(t testing.TB, sites map[string]zones.RegionConfig, services ...zones.ServiceConfig) *zones.Set {
+	t.Helper()
 	dir := t.TempDir()
 	zone := "$ORIGIN geo.example.com.\n$TTL 300\n@ SOA ns1 hostmaster 1 3600 600 604800 30\n@ NS ns1\nns1 A 192.0.2.1\n"
 	if err := os.WriteFile(filepath.Join(dir, "z"), []byte(zone), 0o600); err != nil {

@@ -92,9 +92,11 @@ func (r *Rankings) Prove(load float64) *Proof {
 			for _, t := range all {
 				t.lose(l)
 			}
-			found := findings{}
-			together.lose(l, found)
-			shared.merge(found)
+			if len(all) > 1 {
+				found := findings{}
+				together.lose(l, found)
+				shared.merge(found)
+			}
 			p.Losses++
 		}
 	}

@@ -27,6 +27,15 @@ type ranked struct {
 	seeds      []uint64       // see seed; by position in Service.Members
 }
 
+// all returns the positions of all rankings.
+func (r *ranked) all() []int {
+	all := make([]int, len(r.rankings))
+	for i := range all {
+		all[i] = i
+	}
+	return all
+}
+
 // Rank ranks the regions of every service. Services share a map if they have the same regions in the same order, and the same policy and rules.
 func Rank(set *zones.Set, table *geo.Table) *Rankings {
 	lists := listsOf(set)

@@ -42,11 +42,12 @@ type balance struct {
 	cohorts  []cohort
 	sets     [][]int // of regions that the same clients can get
 	overflow []health.Overflow
+	fixed    []float64 // the load of clients that are in no cohort
 	load     []float64
 }
 
 func newBalance(regions []zones.Region) *balance {
-	return &balance{regions: regions, overflow: make([]health.Overflow, len(regions)), load: make([]float64, len(regions))}
+	return &balance{regions: regions, overflow: make([]health.Overflow, len(regions)), fixed: make([]float64, len(regions)), load: make([]float64, len(regions))}
 }
 
 // usualRegions returns the regions that clients get if all regions work, by ranking: the part of the clients that gets each one, by position in Service.Members.
@@ -65,23 +66,26 @@ func usualRegions(svc *zones.Service, r *ranked, states []memberState) []map[uin
 	return all
 }
 
-// add adds the clients of a service. loads returns the load of those clients of a ranking that usually get a region. states must come from the view that passingOn
-// returns.
-func (b *balance) add(svc *zones.Service, r *ranked, states []memberState, usual []map[uint16]float64, loads func(ranking int, usual uint16) float64) {
+// add adds the clients of some rankings of a service. loads returns the load of those clients of a ranking that usually get a region. Only members with an overflow in
+// states can pass on clients.
+func (b *balance) add(svc *zones.Service, r *ranked, rankings []int, states []memberState, usual []map[uint16]float64, loads func(ranking int, usual uint16) float64) {
 	type key struct {
-		class uint32
-		rule  int
-		usual uint16
+		groups    string
+		displaced bool
+		rule      int
+		usual     uint16
 	}
 	f, known, sets := familyOf(svc, MainType(svc)), map[key]int{}, map[int]int{} // the sets by rule, because only rules exclude regions
-	class, classes := classify(svc, r.rankings, states, f)
-	for i, ranking := range r.rankings {
+	for _, i := range rankings {
+		ranking := r.rankings[i]
+		g := choose(svc, ranking, states, f)
+		groups := g.sort()
 		for _, j := range slices.Sorted(maps.Keys(usual[i])) {
 			load := loads(i, j)
-			if load == 0 || classes[class[i]].lastResort != nil {
+			if load == 0 || g.lastResort != nil {
 				continue
 			}
-			k := key{class[i], ranking.Rule, j}
+			k := key{groups, g.displaced, ranking.Rule, j}
 			at, ok := known[k]
 			if !ok {
 				if _, ok := sets[ranking.Rule]; !ok {
@@ -89,7 +93,7 @@ func (b *balance) add(svc *zones.Service, r *ranked, states []memberState, usual
 					b.sets = append(b.sets, surroundingsOf(svc, ranking, states, f))
 				}
 				at, known[k] = len(b.cohorts), len(b.cohorts)
-				b.cohorts = append(b.cohorts, cohort{usual: j, groups: candidates(svc, classes[class[i]], states, j), set: sets[ranking.Rule]})
+				b.cohorts = append(b.cohorts, cohort{usual: j, groups: candidates(svc, g, states, j), set: sets[ranking.Rule]})
 			}
 			b.cohorts[at].load += load
 		}
@@ -149,10 +153,9 @@ func (b *balance) spread(c *cohort, f func(to *candidate, load float64, forced b
 				f(&group[i], left*(1-refused)*part/sum, false)
 			}
 		}
-		left *= refused
-	}
-	if left == 0 {
-		return
+		if left *= refused; left == 0 {
+			return
+		}
 	}
 	sum := 0.0
 	for _, to := range c.groups[0] {
@@ -183,7 +186,7 @@ func (b *balance) settle() {
 	levels := make([]float64, len(b.sets)) // the load of the regions of each set, divided by their capacity
 	for range settleRounds {
 		movable, level := make([]health.Movable, n), make([]float64, n)
-		clear(b.load)
+		copy(b.load, b.fixed)
 		for i := range b.cohorts {
 			c := &b.cohorts[i]
 			b.spread(c, func(to *candidate, load float64, forced bool) {
@@ -274,7 +277,7 @@ func (r *Rankings) settleLoads(v *view.View, loads map[string]float64) {
 	}
 	b := newBalance(r.Set.Regions)
 	for _, c := range crowds {
-		b.add(c.svc, &r.services[c.svc.Index], now[c.svc.Index], c.usual, func(ranking int, usual uint16) float64 {
+		b.add(c.svc, &r.services[c.svc.Index], r.services[c.svc.Index].all(), now[c.svc.Index], c.usual, func(ranking int, usual uint16) float64 {
 			n, region := c.services*c.people[ranking]*c.usual[ranking][usual], c.svc.Members[usual].Region
 			if n == 0 {
 				return 0

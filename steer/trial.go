@@ -166,10 +166,7 @@ func (t *trial) hasAll(regions []string) bool {
 // affectedBy lists the rankings whose clients got a member that a loss changes. Without a loss, it lists all.
 func (t *trial) affectedBy(l *loss) (all []int) {
 	if l.regions == nil {
-		for i := range t.rankings {
-			all = append(all, i)
-		}
-		return all
+		return t.all()
 	}
 	for j, users := range t.users {
 		b := &l.states[t.svc.Index][j]

@@ -50,8 +50,8 @@ func (w *workload) lose(l *loss, found findings) []float64 {
 			w.move(loads, t, i, &t.after[n])
 		}
 	}
-	if w.passesOn(loads) {
-		return w.settle(l, found)
+	if full := make([]bool, len(w.regions)); w.markFull(full, loads) {
+		return w.settle(l, full, found)
 	}
 	for _, t := range w.services {
 		report := found.reporter(t, l, len(w.services))
@@ -91,27 +91,51 @@ func (w *workload) move(loads []float64, t *trial, ranking int, after *outcome) 
 	}
 }
 
-// passesOn tells if a region has so much load that it passes on clients.
-func (w *workload) passesOn(loads []float64) bool {
-	return slices.ContainsFunc(w.services, func(t *trial) bool {
-		return passesOn(t.svc) && slices.ContainsFunc(t.svc.Members, func(member zones.Member) bool {
-			r := &w.regions[member.Region]
-			return r.PassesOn && loads[member.Region] > r.TargetLoad*r.Capacity+rounding
-		})
-	})
+// markFull marks the regions that have so much load that they pass on clients. It returns true if one of them was not marked before.
+func (w *workload) markFull(full []bool, loads []float64) (more bool) {
+	for _, t := range w.services {
+		for _, m := range t.svc.Members {
+			if r := &w.regions[m.Region]; !full[m.Region] && passesOn(t.svc) && r.PassesOn && loads[m.Region] > r.TargetLoad*r.Capacity+rounding {
+				full[m.Region], more = true, true
+			}
+		}
+	}
+	return more
 }
 
-// settle returns the loads of the regions after full regions have passed on clients. Like lose, it reports regions that still get more than their capacity.
-func (w *workload) settle(l *loss, found findings) []float64 {
-	b := newBalance(w.regions)
-	var ends []int // of each service's cohorts
+// passOn lets the marked regions pass on clients. To save time, it looks only at their clients, and at those of lost regions. It also returns where the cohorts of each
+// service end.
+func (w *workload) passOn(l *loss, full []bool) (b *balance, ends []int) {
+	b = newBalance(w.regions)
+	copy(b.fixed, w.loads)
 	for _, t := range w.services {
-		b.add(t.svc, t.ranked, l.passing()[t.svc.Index], t.usual, func(ranking int, usual uint16) float64 {
-			return t.people[ranking] * t.normal[ranking].shares[usual] * w.density[t.svc.Members[usual].Region]
+		states, rankings := slices.Clone(l.passing()[t.svc.Index]), slices.Clone(t.affected)
+		for j, m := range t.svc.Members {
+			if full[m.Region] {
+				rankings = append(rankings, t.users[j]...)
+			} else {
+				states[j].overflow = 0
+			}
+		}
+		slices.Sort(rankings)
+		b.add(t.svc, t.ranked, slices.Compact(rankings), states, t.usual, func(ranking int, usual uint16) float64 {
+			region := t.svc.Members[usual].Region
+			load := t.people[ranking] * t.normal[ranking].shares[usual] * w.density[region]
+			b.fixed[region] -= load
+			return load
 		})
 		ends = append(ends, len(b.cohorts))
 	}
 	b.settle()
+	return b, ends
+}
+
+// settle returns the loads of the regions after full regions have passed on clients. Like lose, it reports regions that still get more than their capacity.
+func (w *workload) settle(l *loss, full []bool, found findings) []float64 {
+	b, ends := w.passOn(l, full)
+	for w.markFull(full, b.load) { // at most once for each region
+		b, ends = w.passOn(l, full)
+	}
 	first := 0 // cohort of the service
 	for n, t := range w.services {
 		people := make([]float64, len(w.regions)) // those who get a region with too much load, and could get another one
