@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/miekg/dns"
+
+	"github.com/nearcast/nearcast/internal/testhelp"
 )
 
 // A mute client sends its hello, and nothing more.
@@ -80,9 +82,7 @@ func TestHandshakesTakeTurns(t *testing.T) {
 		t.Error(err)
 	}
 	ask()
-	for end := time.Now().Add(patience); len(s.computing) > 0; time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("%d places are taken by nobody", len(s.computing))
-		}
+	if !testhelp.Eventually(func() bool { return len(s.computing) == 0 }) {
+		t.Fatalf("%d places are taken by nobody", len(s.computing))
 	}
 }

@@ -7,6 +7,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/nearcast/nearcast/internal/testhelp"
 )
 
 // A client with ten addresses holds all connections, sends queries over each, and opens more all the time. It cannot
@@ -71,10 +73,8 @@ func TestHoldersKeepNobodyOut(t *testing.T) {
 			defer holders.Wait()
 			defer close(stop)
 			ready.Wait()
-			for end := time.Now().Add(2 * patience); s.tcp[at].open() < maxConns*9/10; time.Sleep(time.Millisecond) {
-				if time.Now().After(end) {
-					t.Fatalf("%d connections are held", s.tcp[at].open())
-				}
+			if !testhelp.Within(2*patience, func() bool { return s.tcp[at].open() >= maxConns*9/10 }) {
+				t.Fatalf("%d connections are held", s.tcp[at].open())
 			}
 			holders.Go(func() {
 				for i := 0; ; i++ {
@@ -131,10 +131,8 @@ func TestRefusedConnectionsCostNothing(t *testing.T) {
 		conns = append(conns, hold(1+i/maxClientConns))
 	}
 	dropped := func() float64 { return gather(t, s)["nearcast_dns_dropped_total"]["tcp_limit"] }
-	for end := time.Now().Add(patience); s.tcp[0].open() < maxConns; time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("%d connections", s.tcp[0].open())
-		}
+	if !testhelp.Eventually(func() bool { return s.tcp[0].open() >= maxConns }) {
+		t.Fatalf("%d connections", s.tcp[0].open())
 	}
 	const refused = 20
 	for range refused {

@@ -9,6 +9,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/nearcast/nearcast/dnsserver/dnstest"
+	"github.com/nearcast/nearcast/internal/testhelp"
 	"github.com/nearcast/nearcast/zones"
 )
 
@@ -77,7 +78,7 @@ func TestNotify(t *testing.T) {
 		defer server.notifier.mu.Unlock()
 		return len(server.notifier.notices)
 	}
-	if !within(func() bool { return known() == 0 }) {
+	if !testhelp.Eventually(func() bool { return known() == 0 }) {
 		t.Errorf("%d notices of zones that are gone", known())
 	}
 }

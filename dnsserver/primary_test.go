@@ -19,6 +19,7 @@ import (
 
 	"github.com/nearcast/nearcast/dnsserver/dnstest"
 	"github.com/nearcast/nearcast/healthmesh/view"
+	"github.com/nearcast/nearcast/internal/testhelp"
 	"github.com/nearcast/nearcast/steer"
 	"github.com/nearcast/nearcast/zones"
 )
@@ -287,12 +288,12 @@ func TestTransferredShowsTheLastError(t *testing.T) {
 	defer cancel()
 	f.refresher.check()
 	one := func() TransferredZone { return f.Transferred()[0] }
-	if !within(func() bool { return strings.Contains(one().Error, "not signed") }) || one().Serial != nil || one().Confirmed != nil {
+	if !testhelp.Eventually(func() bool { return strings.Contains(one().Error, "not signed") }) || one().Serial != nil || one().Confirmed != nil {
 		t.Errorf("without a signature: %+v", one())
 	}
 	f.feedFrom([]primary{good.start(t, nil)})
 	f.refresher.check()
-	if !within(func() bool { return one().Error == "" }) || one().Serial == nil || *one().Serial != 5 || one().Confirmed == nil {
+	if !testhelp.Eventually(func() bool { return one().Error == "" }) || one().Serial == nil || *one().Serial != 5 || one().Confirmed == nil {
 		t.Errorf("after a transfer: %+v", one())
 	}
 }
@@ -367,7 +368,7 @@ func TestUnconfirmedCopyExpiresWhileServed(t *testing.T) {
 	if f.serial() != 5 {
 		t.Fatal("it is not served a second before it expires")
 	}
-	if !within(func() bool {
+	if !testhelp.Eventually(func() bool {
 		_, expired := f.refresher.next(t.Context(), "fed.test.", 1)
 		return expired
 	}) || f.serial() != 0 {
@@ -388,21 +389,11 @@ func TestNewPrimariesAreAsked(t *testing.T) {
 	set := f.set.Load().Set
 	f.feedFrom([]primary{(&fakePrimary{says: 6, gives: 6}).start(t, nil)})
 	f.Reloaded(set, set)
-	if !within(func() bool { return f.serial() == 6 }) {
+	if !testhelp.Eventually(func() bool { return f.serial() == 6 }) {
 		t.Errorf("serial %d", f.serial())
 	}
 	cancel()
 	if err := <-done; err != nil {
 		t.Error(err)
 	}
-}
-
-// within waits until a condition holds.
-func within(holds func() bool) bool {
-	for end := time.Now().Add(patience); !holds(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			return false
-		}
-	}
-	return true
 }

@@ -4,6 +4,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/nearcast/nearcast/internal/testhelp"
 )
 
 // The watchdog hears from the server without any queries, but not while a worker hangs.
@@ -24,11 +26,11 @@ func TestPulse(t *testing.T) {
 		defer s.pulse.mu.Unlock()
 		return beats.Load() == hangs && len(s.pulse.alive) == len(s.udp)-1
 	}
-	if !within(othersBeat) {
+	if !testhelp.Eventually(othersBeat) {
 		t.Errorf("%d beats, want %d", beats.Load(), hangs)
 	}
 	close(hang)
-	if !within(func() bool { return beats.Load() > hangs }) {
+	if !testhelp.Eventually(func() bool { return beats.Load() > hangs }) {
 		t.Error("no beat after all workers work again")
 	}
 }

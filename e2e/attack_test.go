@@ -12,6 +12,8 @@ import (
 
 	"github.com/miekg/dns"
 	"github.com/rogpeppe/go-internal/txtar"
+
+	"github.com/nearcast/nearcast/internal/testhelp"
 )
 
 // patience is the longest wait for a condition of a server under attack. settleTime is the pause between two checks.
@@ -54,7 +56,7 @@ func (v *victim) metric(series string) int {
 // until waits for a condition.
 func (v *victim) until(what string, holds func() bool) {
 	v.t.Helper()
-	if !within(patience, holds) {
+	if !testhelp.Within(patience, holds) {
 		v.t.Fatalf("not so within %v: %s", patience, what)
 	}
 }

@@ -56,7 +56,7 @@ controls { };
 		t.Fatalf("%v\n%s", err, out)
 	}
 	var reply *dns.Msg
-	if !within(deadline, func() bool {
+	if !testhelp.Within(deadline, func() bool {
 		reply, _, err = (&dns.Client{Timeout: queryTimeout}).Exchange(new(dns.Msg).SetQuestion("_acme-challenge.www.geo.example.com.", dns.TypeTXT), fmt.Sprintf("127.0.0.1:%d", ours))
 		return err == nil && len(reply.Answer) == 1
 	}) {

@@ -28,7 +28,7 @@ func started(t *testing.T, bin, verb, dir string, args ...string) (good bool, ou
 	ended := make(chan error, 1)
 	go func() { ended <- cmd.Wait() }()
 	var err error
-	done := within(deadline, func() bool {
+	done := testhelp.Within(deadline, func() bool {
 		select {
 		case err = <-ended:
 			return true

@@ -17,6 +17,8 @@ import (
 	"testing"
 	"text/template"
 	"time"
+
+	"github.com/nearcast/nearcast/internal/testhelp"
 )
 
 // regions of the clusters under test. The backends of the n-th region are at 127.0.n+1.1 to .3. Its client is a network
@@ -334,18 +336,9 @@ func (c *cluster) waitAnswer(d, client, want int) {
 // until waits for a condition.
 func (c *cluster) until(what string, met func() bool) {
 	c.t.Helper()
-	if !within(deadline, met) {
+	if !testhelp.Within(deadline, met) {
 		c.t.Fatalf("not so within %v: %s", deadline, what)
 	}
-}
-
-func within(d time.Duration, met func() bool) bool {
-	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
-		if met() {
-			return true
-		}
-	}
-	return met()
 }
 
 // stop sends a signal to a process and waits until it has ended.

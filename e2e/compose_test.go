@@ -155,7 +155,7 @@ func (c *composed) waitAnswer(client, want int, before ...int) {
 	for d := range directors {
 		for _, way := range []string{"+notcp", "+tcp"} {
 			answer := ""
-			if !within(deadline, func() bool {
+			if !testhelp.Within(deadline, func() bool {
 				answer = c.dig(d, client, way)
 				for _, b := range before {
 					if answer != endpoint(want) && answer != endpoint(b) {

@@ -146,12 +146,12 @@ func bootDebian(t *testing.T) *debian {
 		}
 		_ = cmd.Process.Kill() // and with it all processes of the system
 		_ = cmd.Wait()
-		if !within(deadline, func() bool { return removeGroups(groups) == nil }) {
+		if !testhelp.Within(deadline, func() bool { return removeGroups(groups) == nil }) {
 			t.Errorf("%s: %v", groups, removeGroups(groups))
 		}
 	})
 	children := fmt.Sprintf("/proc/%d/task/%[1]d/children", cmd.Process.Pid)
-	if !within(deadline, func() bool {
+	if !testhelp.Within(deadline, func() bool {
 		pid, err := os.ReadFile(children)
 		d.init = strings.TrimSpace(string(pid))
 		if err != nil || d.init == "" {
@@ -320,7 +320,7 @@ func (c *steadyClients) stop(t *testing.T) {
 	t.Helper()
 	c.end()
 	c.senders.Wait()
-	if !within(deadline, func() bool { return c.got.Load() == c.sent.Load() }) {
+	if !testhelp.Within(deadline, func() bool { return c.got.Load() == c.sent.Load() }) {
 		t.Errorf("%d of %d queries have no answer", c.sent.Load()-c.got.Load(), c.sent.Load())
 	}
 	for _, conn := range c.conns {

@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/miekg/dns"
+
+	"github.com/nearcast/nearcast/internal/testhelp"
 )
 
 // A peer is another authoritative server for comparison with nearcast. Each peer has its own loopback port, and a
@@ -202,7 +204,7 @@ func startCommand(t *testing.T, name string, cmd *exec.Cmd, zones []string, ask 
 	}
 	t.Cleanup(stop)
 	for _, zone := range zones {
-		served := within(peerStart, func() bool {
+		served := testhelp.Within(peerStart, func() bool {
 			select {
 			case <-ended:
 				return true

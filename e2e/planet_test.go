@@ -1,19 +1,17 @@
 package e2e
 
 import (
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/tls"
-	"crypto/x509"
 	"fmt"
-	"math/big"
 	"net"
 	"net/http"
 	"slices"
 	"strings"
 	"sync"
+	"testing"
 	"time"
+
+	"github.com/nearcast/nearcast/internal/testhelp"
 )
 
 // places are the regions of a world. The endpoint of region n (from 0) is at 198.18.n+1.80, and its agents are at
@@ -96,13 +94,10 @@ func (w *world) measureRoundTrips(length time.Duration) string {
 // A site is the endpoint of a region: an HTTP and an HTTPS server at the same address.
 type site []*backend
 
-func newSite(h *host, addr string) site {
+func newSite(t testing.TB, h *host, addr string) site {
 	// Go's default key exchange takes twice as long as X25519 alone, and a world makes 25 handshakes per second.
 	encrypted := func(network, addr string) (net.Listener, error) {
-		cert, err := certificate()
-		if err != nil {
-			return nil, err
-		}
+		cert := testhelp.Certificate(t, "endpoint", time.Now(), time.Now().AddDate(1, 0, 0)) // checks do not verify it
 		ln, err := h.listen(network, addr)
 		if err != nil {
 			return nil, err
@@ -128,17 +123,6 @@ func (w *world) reportLoad(region int) error {
 	go srv.Serve(ln) //nolint:errcheck // ends when it is closed
 	return nil
 }
-
-// certificate is the certificate of all endpoints. Their checks do not verify it.
-var certificate = sync.OnceValues(func() (tls.Certificate, error) {
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		return tls.Certificate{}, err
-	}
-	template := &x509.Certificate{SerialNumber: big.NewInt(1), NotAfter: time.Now().AddDate(10, 0, 0)}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
-	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}, err
-})
 
 // fail makes the endpoint answer with status 503, or work again.
 func (s site) fail(fails bool) {

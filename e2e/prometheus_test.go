@@ -71,7 +71,7 @@ func TestPrometheus(t *testing.T) {
 
 	c.failRegion(1)
 	start := time.Now()
-	if !within(alertTime, func() bool { return len(p.fired()) > 0 }) {
+	if !testhelp.Within(alertTime, func() bool { return len(p.fired()) > 0 }) {
 		t.Errorf("no alert within %v", alertTime)
 	}
 	t.Logf("%v after the fault: %q", time.Since(start).Round(time.Second), p.fired())
@@ -126,7 +126,7 @@ func (p prometheusServer) query(expr string) (all []map[string]string) {
 // wait returns when a query has a result.
 func (p prometheusServer) wait(what, expr string) {
 	p.t.Helper()
-	if !within(3*time.Minute, func() bool { return len(p.query(expr)) > 0 }) {
+	if !testhelp.Within(3*time.Minute, func() bool { return len(p.query(expr)) > 0 }) {
 		p.t.Fatalf("not so: %s", what)
 	}
 }

@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"github.com/rogpeppe/go-internal/testscript"
+
+	"github.com/nearcast/nearcast/internal/testhelp"
 )
 
 const (
@@ -86,7 +88,7 @@ func cmdReady(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) != 1 {
 		ts.Fatalf("usage: ready HOST:PORT")
 	}
-	if !within(deadline, func() bool {
+	if !testhelp.Within(deadline, func() bool {
 		resp, err := http.Get("http://" + args[0] + "/readyz")
 		if err != nil {
 			return false
@@ -115,7 +117,7 @@ func cmdUntil(ts *testscript.TestScript, neg bool, args []string) {
 	want, err := regexp.Compile("(?m)" + args[0])
 	ts.Check(err)
 	var last []byte
-	if !within(deadline, func() bool {
+	if !testhelp.Within(deadline, func() bool {
 		if last != nil {
 			time.Sleep(pause)
 		}

@@ -141,7 +141,7 @@ zone:
 	}
 	expect := func(port int, name string, qtype uint16, want string) {
 		t.Helper()
-		if !within(deadline, func() bool { return strings.Contains(answers(port, name, qtype), want) }) {
+		if !testhelp.Within(deadline, func() bool { return strings.Contains(answers(port, name, qtype), want) }) {
 			t.Fatalf("%s %v at port %d: %s, want %s", name, dns.Type(qtype), port, answers(port, name, qtype), want)
 		}
 	}
@@ -180,7 +180,7 @@ zone:
 		none, err := exports(`nearcast_zone_refreshes_total{result="failed"} 0`)
 		return err == nil && !none
 	}
-	if !within(deadline, failed) {
+	if !testhelp.Within(deadline, failed) {
 		t.Fatal("a version with a CNAME at a service is not refused")
 	}
 	expect(knot, "fed.test.", dns.TypeSOA, "hostmaster.fed.test. 3 ")
@@ -278,7 +278,7 @@ zones:
 		t.Fatalf("%v\n%s", err, out)
 	}
 	for name, want := range map[string]string{"m1.test.": "REFUSED", "m2.test.": "NOERROR", "m3.test.": "NOERROR"} {
-		if !within(deadline, func() bool { return rcode(name) == want }) {
+		if !testhelp.Within(deadline, func() bool { return rcode(name) == want }) {
 			t.Errorf("%s: %s, want %s", name, rcode(name), want)
 		}
 	}

@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"github.com/miekg/dns"
+
+	"github.com/nearcast/nearcast/internal/testhelp"
 )
 
 const nobody = 65534 // the same on Debian and most other systems
@@ -101,13 +103,13 @@ func TestRepairedFileIsNoticed(t *testing.T) {
 		if err := errors.Join(os.WriteFile(path("new"), []byte(fedZone(int(serial), "new")), 0o600), os.Rename(path("new"), path("zone"))); err != nil {
 			t.Fatal(err)
 		}
-		if !within(deadline, func() bool { return strings.Count(log.String(), "what=reload effect=\"refused") > i }) {
+		if !testhelp.Within(deadline, func() bool { return strings.Count(log.String(), "what=reload effect=\"refused") > i }) {
 			t.Fatalf("a file that nobody may read is not refused:\n%s", log)
 		}
 		if err := repair(path("zone")); err != nil {
 			t.Fatal(err)
 		}
-		if !within(deadline, func() bool {
+		if !testhelp.Within(deadline, func() bool {
 			r, err := ask(new(dns.Msg).SetQuestion("user.test.", dns.TypeSOA))
 			return err == nil && len(r.Answer) == 1 && r.Answer[0].(*dns.SOA).Serial == serial
 		}) {

@@ -64,7 +64,7 @@ func newWorld(t *testing.T, bin string, load int) *world {
 	}
 	t.Cleanup(w.close)
 	for r, p := range places {
-		site := newSite(w.at(endpointAt(r)), endpointAt(r))
+		site := newSite(w.t, w.at(endpointAt(r)), endpointAt(r))
 		w.sites = append(w.sites, site)
 		if err := errors.Join(site.start(), w.reportLoad(r)); err != nil {
 			t.Fatal(err)

@@ -308,10 +308,8 @@ func Test_no_message_stops_a_node(t *testing.T) {
 				return x.wire.used
 			}
 			enough := opened() + 2 // it has read the answer on one of them
-			for end := time.Now().Add(testhelp.Patience); opened() < enough; time.Sleep(10 * time.Millisecond) {
-				if time.Now().After(end) {
-					t.Fatal("the director does not go on")
-				}
+			if !testhelp.Eventually(func() bool { return opened() >= enough }) {
+				t.Fatal("the director does not go on")
 			}
 		})
 	}

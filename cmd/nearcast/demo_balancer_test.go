@@ -8,6 +8,8 @@ import (
 	"net/http/httptest"
 	"testing"
 	"time"
+
+	"github.com/nearcast/nearcast/internal/testhelp"
 )
 
 const near = "127.0.0.1:40000"
@@ -139,10 +141,8 @@ func TestABalancerWatchesUntilItsEnd(t *testing.T) {
 	ctx, stop := context.WithCancel(t.Context())
 	ended := make(chan struct{})
 	go func() { defer close(ended); b.watch(ctx, b.servers[0]) }()
-	for end := time.Now().Add(10 * balancerCheck); !b.servers[0].healthy.Load(); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("a healthy server is not seen")
-		}
+	if !testhelp.Within(10*balancerCheck, func() bool { return b.servers[0].healthy.Load() }) {
+		t.Fatal("a healthy server is not seen")
 	}
 	stop()
 	select {

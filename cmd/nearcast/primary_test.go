@@ -13,6 +13,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/nearcast/nearcast/dnsserver/dnstest"
+	"github.com/nearcast/nearcast/internal/testhelp"
 )
 
 // A primary serves zones to all clients (AXFR over TCP). It counts queries and transfers.
@@ -156,13 +157,8 @@ func (s *served) expect(t *testing.T, name string, qtype uint16, want string) {
 // until waits until wrong returns "".
 func until(t *testing.T, wrong func() string) {
 	t.Helper()
-	for end := time.Now().Add(patience); ; time.Sleep(20 * time.Millisecond) {
-		what := wrong()
-		if what == "" {
-			return
-		}
-		if time.Now().After(end) {
-			t.Fatal(what)
-		}
+	var what string
+	if !testhelp.Eventually(func() bool { what = wrong(); return what == "" }) {
+		t.Fatal(what)
 	}
 }

@@ -73,12 +73,9 @@ func TestProgramsLeaveNothing(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%s: the program has not said what it started: %v", name, err)
 		}
-		for end := time.Now().Add(testhelp.Patience); alive(t, pid); time.Sleep(5 * time.Millisecond) {
-			if time.Now().After(end) {
-				t.Errorf("%s: process %d lives on", name, pid)
-				syscall.Kill(pid, syscall.SIGKILL)
-				break
-			}
+		if !testhelp.Eventually(func() bool { return !alive(t, pid) }) {
+			t.Errorf("%s: process %d lives on", name, pid)
+			syscall.Kill(pid, syscall.SIGKILL)
 		}
 	}
 }

@@ -2,18 +2,13 @@ package check
 
 import (
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
-	"crypto/x509/pkix"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"log"
-	"math/big"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -31,28 +26,6 @@ import (
 	"github.com/nearcast/nearcast/healthmesh/health"
 	"github.com/nearcast/nearcast/internal/testhelp"
 )
-
-// certificate is one of its own for a name and times.
-func certificate(t *testing.T, name string, from, to time.Time) (tls.Certificate, *x509.Certificate) {
-	t.Helper()
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
-	form := &x509.Certificate{
-		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: name}, DNSNames: []string{name}, NotBefore: from, NotAfter: to,
-		IsCA: true, BasicConstraintsValid: true,
-	}
-	der, err := x509.CreateCertificate(rand.Reader, form, form, &key.PublicKey, key)
-	if err != nil {
-		t.Fatal(err)
-	}
-	parsed, err := x509.ParseCertificate(der)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}, parsed
-}
 
 // answerHealth is a server of grpc.health.v1. It gives all kinds of answers that a server may give.
 func answerHealth(w http.ResponseWriter, r *http.Request) {
@@ -116,12 +89,12 @@ func newFarm(t *testing.T, roots *x509.CertPool) (f farm) {
 	both := func(p *http.Protocols) { p.SetHTTP1(true); p.SetHTTP2(true) }
 	plain := func(p *http.Protocols) { p.SetUnencryptedHTTP2(true) }
 	now, day := time.Now(), 24*time.Hour
-	good, root := certificate(t, "www.example", now.Add(-day), now.Add(90*day))
-	roots.AddCert(root)
-	old, root := certificate(t, "www.example", now.Add(-2*day), now.Add(-day))
-	roots.AddCert(root)
-	ending, root := certificate(t, "www.example", now.Add(-day), now.Add(3*day))
-	roots.AddCert(root)
+	good := testhelp.Certificate(t, "www.example", now.Add(-day), now.Add(90*day))
+	roots.AddCert(good.Leaf)
+	old := testhelp.Certificate(t, "www.example", now.Add(-2*day), now.Add(-day))
+	roots.AddCert(old.Leaf)
+	ending := testhelp.Certificate(t, "www.example", now.Add(-day), now.Add(3*day))
+	roots.AddCert(ending.Leaf)
 	f.web, f.webTLS, f.h2, f.h2c = start(one, nil), start(both, &good), start(two, &good), start(plain, nil)
 	f.oneTLS, f.expired, f.ending = start(one, &good), start(both, &old), start(both, &ending)
 	f.closed, f.silent = closedPort(t), silentPort(t)

@@ -54,10 +54,8 @@ func (l *Log) Count(text string) int {
 // Wait waits until a text has been logged so many times.
 func (l *Log) Wait(t testing.TB, text string, times int) {
 	t.Helper()
-	for end := time.Now().Add(Patience); l.Count(text) < times; time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("%q was logged %d times, want %d", text, l.Count(text), times)
-		}
+	if !Eventually(func() bool { return l.Count(text) >= times }) {
+		t.Fatalf("%q was logged %d times, want %d", text, l.Count(text), times)
 	}
 }
 
@@ -153,3 +151,16 @@ func FieldComments(t testing.TB, dirs ...string) map[string]string {
 	}
 	return all
 }
+
+// Within waits until a condition holds. It returns false if this takes longer than limit.
+func Within(limit time.Duration, holds func() bool) bool {
+	for end := time.Now().Add(limit); !holds(); time.Sleep(5 * time.Millisecond) {
+		if time.Now().After(end) {
+			return holds() // this process may not have run for a while
+		}
+	}
+	return true
+}
+
+// Eventually waits until a condition holds. It returns false after Patience.
+func Eventually(holds func() bool) bool { return Within(Patience, holds) }
