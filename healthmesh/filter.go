@@ -19,7 +19,7 @@ import (
 //
 //   - It drops messages that no node sends. A thief of the gossip key can send them, and two kinds make memberlist 0.7.0 panic: a padding longer than its
 //     message, in the old format, and a message without content on a stream. Others make it allocate gigabytes.
-//   - It hands over reports, orders and tables with their sender, which memberlist does not tell. So they also need not wait for memberlist.
+//   - It hands over reports, orders and tables with their sender, because memberlist does not name the sender. These messages also skip the queue of memberlist.
 type filter struct {
 	memberlist.NodeAwareTransport
 	to       *gossip
@@ -96,7 +96,7 @@ func (f *filter) WriteToAddress(packet []byte, to memberlist.Address) (time.Time
 	return f.NodeAwareTransport.WriteToAddress(f.to.links.Load().seal(packet, to.Name), to)
 }
 
-// addrOf is the other side's address, which has none in some tests.
+// addrOf returns the address of the other side. In some tests, there is none.
 func addrOf(c net.Conn) netip.AddrPort {
 	at, _ := netip.ParseAddrPort(c.RemoteAddr().String())
 	return at
@@ -105,7 +105,7 @@ func addrOf(c net.Conn) netip.AddrPort {
 // Shutdown can be called again.
 func (f *filter) Shutdown() error {
 	f.shut()
-	err := f.NodeAwareTransport.Shutdown() // it may wait until what came in is taken
+	err := f.NodeAwareTransport.Shutdown() // it may wait until all received packets were read
 	f.unbind()
 	f.handling.Wait()
 	return err
@@ -144,7 +144,7 @@ const (
 // unpack to 40 MB.
 var inPackets = []byte{messagePing, messageIndirectPing, messageAck, messageSuspect, messageAlive, messageDead, messageUser, 11}
 
-// errNoKey has the words of memberlist, which need not read and decrypt such a message again.
+// errNoKey has the same text as the error of memberlist. The filter reports it, so that memberlist need not try all keys again.
 var errNoKey = errors.New("no installed keys could decrypt the message")
 
 var errNotOurs = errors.New("not a message that a node of this mesh sends")
@@ -292,8 +292,8 @@ func (f *filter) allowsNews(message []byte, from sender) bool {
 	return incarnation <= last
 }
 
-// noteLeaving notes that a sender says that a member leaves. Strangers can say so of a node that is lost, and operators would not look for it. Only directors say
-// so of directors: a lost one may not know an order.
+// noteLeaving notes that a sender says that a member leaves. It does not believe strangers, because they could hide that a node is lost. About a director, it
+// believes only directors, because a lost director may have missed an order.
 func (f *filter) noteLeaving(name string, from sender) {
 	if from.group == ofDirectors || from.group != strangers && regionOf(name) != "" {
 		f.to.members.noteLeaving(name)
@@ -333,7 +333,7 @@ func (f *filter) allowsCard(n *memberlist.Node, from sender) bool {
 	return f.cards.add(from.group, 1) <= maxCards
 }
 
-// isWhole says whether a message is accepted in packets, and has all bytes that it announces. Memberlist allocates 256 KB for what announces more, and
+// isWhole says whether a message is accepted in packets, and has all bytes that it announces. Memberlist allocates 256 KB for a message that announces more, and
 // a packet has room for a hundred such messages.
 func isWhole(message []byte) bool {
 	return slices.Contains(inPackets, message[0]) && len(message) > 1 && plainMap(message[1:]) == len(message)-1

@@ -24,13 +24,13 @@ const (
 
 	maxRegionMembers = 256 // agents of one region, or directors
 
-	// Members whose cards one key signed. A node that restarts under another name is twice there for a moment. More members would be invented by a thief of the
-	// key: gossip and push/pulls go to random members, so his would keep both from others.
+	// Members whose cards one key signed. A node that restarts under another name counts twice for a moment. More members would be invented by a thief of the
+	// key: gossip and push/pulls go to random members, so his members would get most of them.
 	maxKeyMembers = 4
 
 	maxBadCards = 64 // cards of a region within mergePause that are forged, or renewed: each has a signature
 
-	stateAge = 100 * time.Millisecond // of a state that is told again: signing it takes time, and anybody with the gossip key can ask
+	stateAge = 100 * time.Millisecond // how long push/pulls reuse a signed state. Signing takes time, and anybody with the gossip key can ask for it
 )
 
 // The roles of a node.
@@ -52,7 +52,7 @@ type gossip struct {
 	links   atomic.Pointer[links]   // to members and lost members; set by the event loop
 	gated   bool                    // a filter delivers messages and states, with their senders
 
-	told struct { // the last state that was told; each push/pull takes it within stateAge
+	told struct { // the state that the last push/pull sent; see stateAge
 		mu   sync.Mutex
 		of   *carried
 		at   time.Time
@@ -201,8 +201,8 @@ func (g *gossip) NotifyJoin(n *memberlist.Node)   { g.members.put(n) }
 func (g *gossip) NotifyUpdate(n *memberlist.Node) { g.members.put(n) }
 func (g *gossip) NotifyLeave(n *memberlist.Node)  { g.members.remove(n.Name) }
 
-// members are the nodes that memberlist holds for alive, copied in its callbacks: its own list is written to while
-// others read it. A card counts only as long as the configuration lists the key that signed it. So the thief of a key leaves nothing behind.
+// members are the nodes that memberlist considers alive. They are copied in its callbacks, because reading its own list is a
+// data race. A card counts only as long as the configuration lists the key that signed it. So the thief of a key leaves nothing behind.
 type members struct {
 	isListed func(region string, signer wire.KeyID) bool // whether the configuration lists a key
 
@@ -214,9 +214,9 @@ type members struct {
 	changed  chan struct{}                   // has a token when the members changed
 }
 
-// An admission is the last one of a name.
+// An admission records when a name was last admitted.
 type admission struct {
-	at     time.Time // then, or when the node was gone
+	at     time.Time // of the admission, or of the departure if the node is gone
 	signer wire.KeyID
 }
 
@@ -335,7 +335,7 @@ func (m *members) renew(n *memberlist.Node) {
 }
 
 // hasRoom says whether a node can be a member. One region has maxRegionMembers at most. So a thief of its key cannot keep out the others. Members
-// that are gone count, too, for as long as the numbers of agents: else he could invent new ones until push/pulls are too large for others.
+// that are gone count, too, until the numbers of their reports are forgotten. Otherwise he could invent new ones until push/pulls are too large for others.
 func (m *members) hasRoom(n *memberlist.Node) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()

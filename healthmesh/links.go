@@ -17,16 +17,16 @@ import (
 )
 
 // Everybody with the gossip key can send packets, also with the source address of another node. So a packet to a member begins with a proof of who sends it.
-// To check it costs as much as a hash. A thief of one region's key can then send what he likes: it takes time and room from this region alone.
+// Checking the proof costs one hash. So packets from the thief of one region's key fill only the queue of this region.
 //
 // Two nodes can make the same secret from their cards, each with its own private key (X25519). The proof is
 //
 //	messageProof, the sender's mark (8 bytes), its number (8 bytes), and a keyed hash of both and the packet (16 bytes)
 //
-// Each number counts once. So a packet that somebody recorded and repeats proves nothing. If a node does not know the sender's card yet, the packet is one of
-// a stranger, too.
+// Each number counts once. So a packet that somebody recorded and repeats proves nothing. If a node does not know the sender's card yet, it treats the sender
+// as a stranger.
 const (
-	messageProof = 245 // no other packet begins so
+	messageProof = 245 // no other packet begins with this byte
 	markBytes    = 8
 	numberBytes  = 8
 	proofBytes   = 16
@@ -51,8 +51,8 @@ type link struct {
 	proved atomic.Bool // it has sent a packet since noteProofs looked
 }
 
-// A window has the numbers that came. It forgets those that are more than 256 below the highest one, and takes them as known: packets overtake each other
-// by less.
+// A window detects replayed packets. It remembers which of the last 256 numbers arrived. Older numbers count as replays, because networks do not reorder
+// packets so much.
 type window struct {
 	highest uint64
 	bits    [4]uint64 // of the numbers from highest down, by the number modulo 256
@@ -66,7 +66,7 @@ func (w *window) add(number uint64) bool {
 		return false
 	}
 	if number > w.highest {
-		for i := range min(number-w.highest, size) { // the places of these had numbers that are forgotten now
+		for i := range min(number-w.highest, size) { // clear the bits of the numbers that leave the window
 			word, mask := bit(number - i)
 			*word &^= mask
 		}
@@ -92,7 +92,7 @@ type links struct {
 // A sender is the node that a message came from, as far as it is proven.
 type sender struct {
 	addr  netip.AddrPort // of a packet or a stream that this node opened; zero if it is not proven
-	group string         // the region, or one of these
+	group string         // the region, or one of the groups below
 	ip    netip.Addr     // the other end of a stream
 }
 
