@@ -75,7 +75,8 @@ var listenKeys = []struct {
 type Region struct {
 	zones.RegionConfig `mapstructure:",squash"`
 	// How the region's agents read the load. nearcast uses the load to decide if the other regions have room for the clients of a failed or drained region. A full region
-	// passes some of its clients on: see target_load and docs/STEERING.md. Optional: without this key, the region reports no load.
+	// passes some of its clients on: see target_load and docs/STEERING.md. Each agent must read the load of the whole region: directors use the median of the agents, not
+	// the sum. Optional: without this key, the region reports no load.
 	Load load.Config `mapstructure:"load"`
 	// The servers behind the region's endpoints. Agents check them, and add up the capacities of the healthy ones.
 	// Directors then use this sum as the capacity of the region. Optional: without it, they use the configured capacity of

@@ -28,7 +28,8 @@ reads this setting from the file nearcast.yaml in the folder of the new key.`,
 	}
 	cmd.AddCommand(
 		newKeygenOf("mesh", "Make a gossip key. All nodes need the same file", healthmesh.GenerateKey),
-		newKeygenAgent(),
+		newKeygenNode("agent", "agent_keys of its region"),
+		newKeygenNode("director", "mesh.directors"),
 		newKeygenOf("tsig", "Make a secret that signs messages between two servers (TSIG)", dnsserver.GenerateTSIGKey),
 		newKeygenOf("cookies", "Make a secret for DNS cookies. All directors need the same file", dnsserver.GenerateCookieKey),
 	)
@@ -59,16 +60,15 @@ func newKeygenOf(kind, short string, generate func() string) *cobra.Command {
 	return cmd
 }
 
-// newKeygenAgent returns the command that makes identities.
-func newKeygenAgent() *cobra.Command {
+// newKeygenNode returns the command that makes the identity of a node. list says where its public key belongs.
+func newKeygenNode(role, list string) *cobra.Command {
 	var out string
 	cmd := &cobra.Command{
-		Use:     "agent",
-		Aliases: []string{"director"},
-		Short:   "Make the private key of one agent or director",
-		Long: `Make the private key of one node, for mesh.identity. The command prints the public key. For an agent, add the public key to agent_keys of its
-region. For a director, add it to mesh.directors. If the file exists already, the command only prints its public key.`,
-		Example: "  nearcast keygen agent --out node.key",
+		Use:   role,
+		Short: "Make the private key of one " + role,
+		Long: `Make the private key of one node, for mesh.identity. The command prints the public key. Add the public key to ` + list + `.
+If the file exists already, the command only prints its public key.`,
+		Example: "  nearcast keygen " + role + " --out node.key",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			made, err := writeKey(out, wire.NewIdentity().Private())

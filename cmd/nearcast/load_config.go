@@ -184,7 +184,7 @@ func (l *loaded) loadMeshKeys(report zones.Reporter) {
 	}
 	var err error
 	if l.self, err = wire.LoadIdentity(l.Mesh.Identity); err != nil {
-		report("mesh.identity", l.Mesh.Identity, `a file made by "nearcast keygen agent": `+err.Error())
+		report("mesh.identity", l.Mesh.Identity, `a readable file with a key from "nearcast keygen agent" or "nearcast keygen director": `+err.Error())
 	}
 }
 

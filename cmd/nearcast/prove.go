@@ -65,7 +65,7 @@ The command cannot find these mistakes:
 			if asJSON {
 				err = printJSON(cmd.OutOrStdout(), p)
 			} else {
-				printProof(cmd.OutOrStdout(), p)
+				printProof(cmd.OutOrStdout(), p, load)
 			}
 			if n := len(p.Problems); n > 0 {
 				err = errors.Join(err, fmt.Errorf("problems: %d", n))
@@ -80,8 +80,9 @@ The command cannot find these mistakes:
 	return cmd
 }
 
-func printProof(w io.Writer, p *steer.Proof) {
-	fmt.Fprintf(w, "Tried %d cases: the loss of each region, and of each pair of regions\n\n", p.Losses)
+func printProof(w io.Writer, p *steer.Proof, load float64) {
+	fmt.Fprintf(w, "Tried %d cases: the loss of each region, and of each pair of regions\n", p.Losses)
+	fmt.Fprintf(w, "Before the loss, each region uses %g %% of its capacity (--load)\n\n", load)
 	table(w, "SERVICES\tLOST\tNO ADDRESS\tFULLEST REGION", len(p.Worst), func(i int) string {
 		worst := &p.Worst[i]
 		fullest := "none is left"
@@ -92,6 +93,9 @@ func printProof(w io.Writer, p *steer.Proof) {
 		}
 		return fmt.Sprintf("%s\t%s\t%s\t%s", shortNames(worst.Services), strings.Join(worst.Lost, ", "), percent(worst.CutOff), fullest)
 	})
+	if len(p.Problems) == 0 {
+		fmt.Fprintln(w, "\nNo problem found. A load above 100 % counts as a problem only if the clients could get another region that has room.")
+	}
 	for i := range p.Problems {
 		problem := &p.Problems[i]
 		when := ""

@@ -27,7 +27,7 @@ func newStatus() *cobra.Command {
 		Long: `Show what a running director knows about regions, services and nodes. LOAD is in the unit of the capacity. "-" means that no load is known: agents do not report one, or
 regions[].load is not set. "(old)" means that the agents cannot read the load now, and report the last value. REPORT shows the age of the last report. ACCEPTS
 is below 100 % if an order (drain or shed) sends a part of the region's clients elsewhere. If regions share clients, each gets a part that matches its WEIGHT. OLD ANSWERS shows how long caches can
-still have answers with a drained region. The snapshot has a number, which grows each time the answers change. For zones that have primaries, CONFIRMED shows when a primary
+still have answers with a drained region. The snapshot has a number, which grows with each reload and each change of the answers. For zones that have primaries, CONFIRMED shows when a primary
 last sent the zone, or said that the copy is the newest version.
 
 STATE of a region can be:
@@ -88,7 +88,7 @@ func printStatus(w io.Writer, s *admin.Status) {
 			cause += "; failing servers: " + r.Failing
 		}
 		if until := r.OldAnswersUntil; until != nil && r.Order == nil && until.After(s.Time) {
-			cause += "; old answers last " + countdown(until.Sub(s.Time)) + " more"
+			cause += "; old answers expire in " + countdown(until.Sub(s.Time))
 		}
 		return fmt.Sprintf("%s\t%s\t%s\t%s\t%s\t%s\t%s", r.Name, r.State, capacity, load, age, source, cause)
 	})

@@ -164,7 +164,7 @@ func (l *Tracker) Update(r reading) (changed bool) {
 	l.value, l.at = load, r.at
 	moved = l.passOn(r.at) || moved
 	if was != fresh {
-		l.setState(fresh, errors.New("read"))
+		l.setState(fresh, errors.New("a reading succeeded"))
 	}
 	return was != fresh || moved || math.Abs(l.value-l.published) > loadStep*l.published
 }
