@@ -152,7 +152,7 @@ func showKeyring(cmd *cobra.Command, ring healthmesh.Keyring) {
 		fmt.Fprintf(w, "%s  %s\n", k, use)
 	}
 	if len(ring.Behind) == 0 {
-		fmt.Fprintln(w, "all members have these keys")
+		fmt.Fprintln(w, "all connected members have these keys")
 	} else {
 		fmt.Fprintf(w, "these members get the keys within some seconds: %s. Before the next step, run \"nearcast keyring list\" until all members have them\n", strings.Join(ring.Behind, ", "))
 	}

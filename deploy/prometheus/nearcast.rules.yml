@@ -106,7 +106,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.region }} has more load than its capacity"
-          description: "Users of this region may get slow answers or errors. Add servers, or send some of the users away with 'nearcast shed {{ $labels.region }} 30%'."
+          description: "Users of this region may get slow answers or errors. Add servers, or send some of the users away with 'nearcast shed {{ $labels.region }} 30%'. If the region works well, its load may have the wrong unit."
           runbook_url: https://github.com/nearcast/nearcast/blob/main/docs/OPERATING.md#nearcastregionoverloaded
 
       - alert: NearcastRegionFull

@@ -101,8 +101,8 @@ func makeStatus(node string, s *steer.Snapshot, v *view.View, transferred []dnss
 	}
 	for _, region := range st.Regions {
 		if capacity := cmp.Or(region.Live, region.Capacity); region.Load != nil && *region.Load > overloaded*capacity {
-			st.Warnings = append(st.Warnings, fmt.Sprintf("%s reports a load of %s, but has a capacity of only %s; add servers, and raise regions[].capacity. If the load is wrong, correct regions[].load.scale",
-				region.Name, steer.Amount(*region.Load), steer.Amount(capacity)))
+			st.Warnings = append(st.Warnings, fmt.Sprintf("%s reports a load of %s, but has a capacity of only %s; add servers, and raise regions[].capacity. If the load is wrong, correct regions[].load.scale. The number here is smoothed, and at most %v times the capacity",
+				region.Name, steer.Amount(*region.Load), steer.Amount(capacity), health.MaxOverload))
 		}
 	}
 	for _, g := range v.Gone {

@@ -152,10 +152,10 @@ func (l *Tracker) Update(r reading) (changed bool) {
 	if l.bound > 0 {
 		load = min(load, l.bound)
 	}
-	if beyond := load < r.load; beyond != l.bounded {
-		l.log.Warn("load is beyond its bound", "before", l.bounded, "after", beyond, "read", r.load, "bound", l.bound)
-		l.bounded = beyond
+	if load < r.load && !l.bounded {
+		l.log.Warn("the load is far above the capacity, so a lower one is reported: check regions[].load.scale", "read", r.load, "reported", l.bound)
 	}
+	l.bounded = load < r.load
 	known := l.known()
 	if known {
 		load = smooth(l.value, load, r.at.Sub(l.at), l.c.Smooth)
