@@ -45,9 +45,11 @@ func newFilter(under memberlist.NodeAwareTransport, keys *memberlist.Keyring, la
 	f.suspects = newTally[string](time.Second)
 	f.open, f.shut = context.WithCancel(context.Background())
 	f.bound, f.unbind = context.WithCancel(context.Background())
-	f.handling.Go(f.handOver)
 	return f
 }
+
+// start lets messages in. Memberlist must have this node's own address and card by then. Otherwise news from a thief of the gossip key could take their place.
+func (f *filter) start() { f.handling.Go(f.handOver) }
 
 func (f *filter) PacketCh() <-chan *memberlist.Packet { return f.packets }
 func (f *filter) StreamCh() <-chan net.Conn           { return f.streams }

@@ -133,6 +133,9 @@ func Start(o Options) (*Mesh, error) {
 		return err
 	}
 	c.antiEntropy.pull = c.joiner.join
+	if f, ok := conf.Transport.(*filter); ok {
+		f.start()
+	}
 	m.run()
 	return m, nil
 }
