@@ -180,6 +180,7 @@ func (c *merger) region(name string, agents []*KnownAgent, before *Region) *Regi
 func (c *merger) endpoints(r, before *Region) map[health.EndpointID]Endpoint {
 	planned := c.plan.byRegion[r.name]
 	all := make(map[health.EndpointID]Endpoint, len(planned))
+	hasNewAgent := c.hasNewAgent(r) // once for all endpoints: a thief of the region's key can invent thousands of agents
 	for _, t := range planned {
 		was := Endpoint{}
 		if before != nil {
@@ -199,7 +200,7 @@ func (c *merger) endpoints(r, before *Region) map[health.EndpointID]Endpoint {
 		case e.State.Fails() && was.State.Fails() && !was.doubted && was.Since != 0 && was.Since < e.Since:
 			// The failure goes on: its agent restarted, or others report it now. The guard decides once for each failure.
 			e.Since, e.At = was.Since, was.At
-			if e.LoadAtFailure = min(e.LoadAtFailure, was.LoadAtFailure); c.hasNewAgent(r) {
+			if e.LoadAtFailure = min(e.LoadAtFailure, was.LoadAtFailure); hasNewAgent {
 				e.LoadAtFailure = was.LoadAtFailure
 			}
 		case e.State == was.State && e.Since == was.Since && !was.At.IsZero():
@@ -216,7 +217,8 @@ func (c *merger) endpoints(r, before *Region) map[health.EndpointID]Endpoint {
 // hasNewAgent says whether an agent of a region has just started.
 func (c *merger) hasNewAgent(r *Region) bool {
 	return slices.ContainsFunc(c.byRegion[r.name], func(a *KnownAgent) bool {
-		return slices.Contains(r.Agents, a.Name) && a.lastPart().Elapsed < uint64(LoadsKnownAfter.Milliseconds())
+		_, heard := slices.BinarySearch(r.Agents, a.Name)
+		return heard && a.lastPart().Elapsed < uint64(LoadsKnownAfter.Milliseconds())
 	})
 }
 
