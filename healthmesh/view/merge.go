@@ -79,7 +79,7 @@ func MergeReports(t *Table, base States, plan *Plan, lease time.Duration, now ti
 			only = ""
 		}
 	}
-	c := merger{plan: plan, byRegion: byRegion, poll: countVotes(byRegion, plan, lease, now), lease: lease, now: now, listening: latest(next.Start, next.Listening)}
+	c := merger{plan: plan, byRegion: byRegion, poll: countVotes(byRegion, plan, lease, now), lease: lease, now: now, listening: latest(next.Start, next.Listening), clock: base.clock()}
 	for name := range plan.regions {
 		if r := base.Regions[name]; len(byRegion[name]) > 0 || r != nil && r.LastReport != 0 && !r.AgentsLeft {
 			c.expected = append(c.expected, name)
@@ -95,6 +95,15 @@ func MergeReports(t *Table, base States, plan *Plan, lease time.Duration, now ti
 		}
 	}
 	return next
+}
+
+// clock returns the latest time that reports of two regions have reached. The thief of one region's key can set the clock of this region to any time, but not this one.
+func (s States) clock() (second health.Stamp) {
+	var first health.Stamp
+	for _, r := range s.Regions {
+		first, second = max(first, r.LastReport), max(second, min(first, r.LastReport))
+	}
+	return second
 }
 
 // onlyRegion returns the only region with a report since then, if manySilent others were heard before. Otherwise it returns "".
@@ -125,8 +134,9 @@ type merger struct {
 	late      []votes // by PlanEndpoint.index; nil until an endpoint needs them
 	lease     time.Duration
 	now       time.Time
-	listening time.Time // since when this node can hear agents
-	expected  []string  // regions that report, or did so before this node started
+	listening time.Time    // since when this node can hear agents
+	expected  []string     // regions that report, or did so before this node started
+	clock     health.Stamp // see States.clock
 }
 
 // region concludes what one region is. It returns nil if nothing was ever known of the region. agents are the region's agents in the table.
@@ -192,7 +202,7 @@ func (c *merger) endpoints(r, before *Region) map[health.EndpointID]Endpoint {
 				e.NotBefore = 0
 			}
 			if before != nil && !isOut(was.State) {
-				e.NotBefore = before.LastReport.AMinuteBefore()
+				e.NotBefore = max(before.LastReport, c.clock).AMinuteBefore()
 			}
 			e.Since = max(e.Since, e.NotBefore)
 		}
