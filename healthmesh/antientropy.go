@@ -15,6 +15,7 @@ import (
 // The bounds of requests for missing reports.
 const (
 	requestBeats = 1.5 // beats of silence, after which an agent is asked: its report is late, and half a lease is not over yet
+	partLeases   = 0.7 // leases without one part of its reports, after which an agent is asked. Single parts are often lost, but seldom three times in a row
 	maxRequests  = 16  // at once. Other agents are asked on the next tick, a quarter of a beat later
 	missBeats    = 2   // beats of silence, after which another director is asked, too
 	missLeases   = 2   // leases of silence, after which no director is asked: the others do not hear the agent either
@@ -103,8 +104,9 @@ func (c *eventLoop) requestMissingReports(now time.Time) {
 			heard[hostPort(n)] = true
 			continue
 		}
-		silence := now.Sub(c.reports.table.Agent(view.AgentKey{Region: m.Region, Name: m.Name}).At)
-		if silence > time.Duration(requestBeats*float64(beat)) {
+		agent := view.AgentKey{Region: m.Region, Name: m.Name}
+		silence := now.Sub(c.reports.table.Agent(agent).At)
+		if c.isLate(agent, now) {
 			silent = append(silent, n)
 		} else {
 			heard[hostPort(n)] = true
@@ -113,7 +115,7 @@ func (c *eventLoop) requestMissingReports(now time.Time) {
 	}
 	claimPause := c.o.Config.Lease / claimsPerLease
 	maps.DeleteFunc(c.asked.shared, func(_ string, asked time.Time) bool { return now.Sub(asked) >= claimPause })
-	for _, n := range inTurns(silent) {
+	for _, n := range append(inTurns(silent), inTurns(c.silentLostAgents(now))...) {
 		addr := hostPort(n)
 		if _, wait := c.asked.shared[addr]; !wait && c.antiEntropy.request(addr, member(n).Region) && heard[addr] {
 			c.asked.shared[addr] = now
@@ -123,4 +125,25 @@ func (c *eventLoop) requestMissingReports(now time.Time) {
 		c.asked.director = now
 		c.antiEntropy.request(hostPort(others[rand.IntN(len(others))]), "")
 	}
+}
+
+// silentLostAgents returns the silent agents that were lost within sendAnyway. A thief of the gossip key can say that they have left. The joiner tries them, too. But he can
+// make each of its rounds take longer than a lease, with invented members that hang.
+func (c *eventLoop) silentLostAgents(now time.Time) (all []memberlist.Node) {
+	for _, p := range c.membership.peers {
+		n, ok := p.node()
+		if !ok || p.Region == "" || now.Sub(p.Seen) >= sendAnyway || p.isAmong(c.membership.nodes) {
+			continue
+		}
+		if c.isLate(view.AgentKey{Region: p.Region, Name: member(n).Name}, now) {
+			all = append(all, n)
+		}
+	}
+	return all
+}
+
+// isLate says whether a director should ask an agent for its report. A thief may pass on only some parts of each report, so a single old part is a reason, too.
+func (c *eventLoop) isLate(agent view.AgentKey, now time.Time) bool {
+	return now.Sub(c.reports.table.Agent(agent).At) > time.Duration(requestBeats*float64(c.o.Config.Beat)) ||
+		c.reports.table.HasPartBefore(agent, now.Add(-time.Duration(partLeases*float64(c.o.Config.Lease))))
 }

@@ -310,7 +310,7 @@ func (b peerBook) saved(members []memberlist.Node, proofs map[string]time.Time, 
 func (b peerBook) update(before, members []memberlist.Node, self string, now time.Time) {
 	note := func(nodes []memberlist.Node, seen time.Time) {
 		for _, n := range nodes {
-			if n.Name != self {
+			if n.Name != self && !b[n.Name].movedFrom(n, now) {
 				b[n.Name] = peer{n.Name, member(n).Region, hostPort(n), n.Meta, seen, false}
 			}
 		}
@@ -380,16 +380,28 @@ func (p peer) node() (n memberlist.Node, ok bool) {
 	return memberlist.Node{Name: p.Name, Addr: at.Addr().AsSlice(), Port: at.Port(), Meta: p.Card}, true
 }
 
+// movedFrom says whether a member's card has an address that the peer had before. A thief of the gossip key can say that the peer has left, and then repeat this card.
+// The peer keeps its new address as long as it answers there. No longer, since a node also has an older card if it lost its disk and its clock went back.
+func (p peer) movedFrom(member memberlist.Node, now time.Time) bool {
+	n, ok := p.node()
+	return ok && p.Addr != hostPort(member) && cardNumber(&member) < cardNumber(&n) && signerOf(&member) == signerOf(&n) && now.Sub(p.Seen) < sendAnyway
+}
+
+// isAmong says whether a member has the peer's name and address.
+func (p peer) isAmong(members []memberlist.Node) bool {
+	return slices.ContainsFunc(members, func(n memberlist.Node) bool { return n.Name == p.Name && hostPort(n) == p.Addr })
+}
+
 // lost returns the addresses of peers that are no members, but not of agents whose address a member has now: it would answer, and each try exchanges the
 // whole table. Directors are tried anyway, since an agent can claim the address of a lost one.
 func (b peerBook) lost(members []memberlist.Node) []string {
-	names, taken := make(map[string]bool, len(members)), make(map[string]bool, len(members))
+	taken := make(map[string]bool, len(members))
 	for _, n := range members {
-		names[n.Name], taken[hostPort(n)] = true, true
+		taken[hostPort(n)] = true
 	}
 	var addrs []string
 	for _, p := range b.list() {
-		if !names[p.Name] && (p.Region == "" || !taken[p.Addr]) {
+		if !p.isAmong(members) && (p.Region == "" || !taken[p.Addr]) {
 			addrs = append(addrs, p.Addr)
 		}
 	}

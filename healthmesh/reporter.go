@@ -182,7 +182,7 @@ func (c *eventLoop) directors() []memberlist.Node {
 		all = all[:maxDirect]
 	}
 	for _, p := range c.membership.peers {
-		lost := time.Since(p.Seen) < sendAnyway && !slices.ContainsFunc(all, func(n memberlist.Node) bool { return n.Name == p.Name || hostPort(n) == p.Addr })
+		lost := time.Since(p.Seen) < sendAnyway && !slices.ContainsFunc(all, func(n memberlist.Node) bool { return hostPort(n) == p.Addr })
 		if n, ok := p.node(); ok && lost && p.Region == "" && len(all) < maxDirect {
 			all = append(all, n)
 		}

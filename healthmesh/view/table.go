@@ -187,6 +187,12 @@ func (t *Table) HasAgent(key AgentKey, since time.Time) bool {
 	return p != nil && !p.Leaving
 }
 
+// HasPartBefore says whether the table has a part of an agent's report from before a time.
+func (t *Table) HasPartBefore(key AgentKey, before time.Time) bool {
+	a := t.agents[key]
+	return a != nil && slices.ContainsFunc(a.parts, func(p *wire.Part) bool { return p != nil && p.At.Before(before) })
+}
+
 // newestReport is when the last report of any agent came, and the last one of an agent that has not left. They are zero if none came.
 func (t *Table) newestReport() (any, staying time.Time) {
 	for _, a := range t.agents {
