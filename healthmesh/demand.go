@@ -82,15 +82,13 @@ func (c *eventLoop) sendDemand() {
 			c.o.Log.Debug("packet to an agent not sent", "agent", n.Name, "error", err) // the next one comes soon
 		}
 	}
-	members := make(map[string]bool, len(c.membership.nodes))
 	for _, n := range c.membership.nodes {
-		members[n.Name] = true
 		sendTo(n, member(n).Region)
 	}
 	// A thief of the gossip key can say that agents are dead, although they still report.
 	lost := 0
 	for _, p := range c.membership.peers {
-		if n, ok := p.node(); ok && !members[p.Name] && p.Region != "" && !p.Left && time.Since(p.Seen) < sendAnyway && lost < maxDirect {
+		if n, ok := p.node(); ok && !p.isAmong(c.membership.nodes) && p.Region != "" && !p.Left && time.Since(p.Seen) < sendAnyway && lost < maxDirect {
 			lost++
 			sendTo(n, p.Region)
 		}

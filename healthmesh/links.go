@@ -1,6 +1,7 @@
 package healthmesh
 
 import (
+	"cmp"
 	"crypto/ecdh"
 	"crypto/hkdf"
 	"crypto/hmac"
@@ -14,6 +15,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+
+	"github.com/nearcast/nearcast/healthmesh/wire"
 )
 
 // Everybody with the gossip key can send packets, also with the source address of another node. So a packet to a member begins with a proof of who sends it.
@@ -48,8 +51,16 @@ type link struct {
 	secret func() []byte // nil if the other node's card has no good key. It takes 0.1 ms when it is called first
 	came   window        // the numbers of its packets; owned by the goroutine that calls open
 	made   time.Time
-	proved atomic.Bool // it has sent a packet since noteProofs looked
+	proved atomic.Bool  // it has sent a packet since noteProofs looked
+	last   atomic.Int64 // when its last packet came, as the time since made
+
+	mark   mark
+	number uint64     // of the first card that came of this process
+	signer wire.KeyID // of that card
 }
+
+// linkQuiet is how long a process can send no packet, and still get the packets for its name although the member has an older card.
+const linkQuiet = time.Minute
 
 // A window detects replayed packets. It remembers which of the last 256 numbers arrived. Older numbers count as replays, because networks do not reorder
 // packets so much.
@@ -86,6 +97,7 @@ type links struct {
 	sent   *atomic.Uint64 // number of the last packet of this process
 	byMark map[mark]*link
 	byName map[string]*link
+	newest map[string]*link        // by name: the process with the newest card. A thief of the gossip key can say that it has left, and repeat the card of an earlier one
 	groups map[netip.Addr][]string // of the nodes at an address. A thief of a key can claim the address of others
 }
 
@@ -113,7 +125,7 @@ func groupOf(region string) string {
 
 // linkTo makes links to nodes. It keeps a link if the node did not change.
 func (l *links) linkTo(nodes []memberlist.Node, own *ecdh.PrivateKey) *links {
-	next := &links{own: l.own, sent: l.sent, byMark: make(map[mark]*link), byName: make(map[string]*link), groups: make(map[netip.Addr][]string)}
+	next := &links{own: l.own, sent: l.sent, byMark: make(map[mark]*link), byName: make(map[string]*link), newest: make(map[string]*link), groups: make(map[netip.Addr][]string)}
 	for _, n := range nodes {
 		c, err := decodeCard(n.Meta)
 		at, ok := netip.AddrFromSlice(n.Addr)
@@ -127,9 +139,13 @@ func (l *links) linkTo(nodes []memberlist.Node, own *ecdh.PrivateKey) *links {
 		m := markOf(n.Name, c.box)
 		o := l.byMark[m]
 		if o == nil || o.sender != from {
-			o = &link{sender: from, made: time.Now(), secret: sync.OnceValue(func() []byte { return secretOf(own, c.box) })}
+			o = &link{sender: from, made: time.Now(), mark: m, number: c.number, signer: signerOf(&n), secret: sync.OnceValue(func() []byte { return secretOf(own, c.box) })}
 		}
 		next.byMark[m], next.byName[n.Name] = o, o
+		if was := cmp.Or(next.newest[n.Name], l.newest[n.Name]); was != nil && was.mark != m && was.signer == o.signer && was.number > o.number {
+			o = was
+		}
+		next.byMark[o.mark], next.newest[n.Name] = o, o
 	}
 	for _, all := range next.groups {
 		slices.Sort(all)
@@ -163,7 +179,10 @@ func proofOf(secret, head, packet []byte) []byte {
 
 // seal puts a proof before a packet to a node. A node that this one does not know gets the packet as it is.
 func (l *links) seal(packet []byte, to string) []byte {
-	o := l.byName[to]
+	o := l.newest[to]
+	if o == nil || time.Since(o.made)-time.Duration(o.last.Load()) >= linkQuiet {
+		o = l.byName[to] // a node also has an older card if it lost its disk, and its clock went back
+	}
 	if o == nil || o.secret() == nil {
 		return packet
 	}
@@ -182,6 +201,7 @@ func (l *links) open(packet []byte) ([]byte, sender) {
 		return packet, sender{}
 	}
 	o.proved.Store(true)
+	o.last.Store(int64(time.Since(o.made)))
 	return packet, o.sender
 }
 

@@ -154,3 +154,52 @@ func (x *thief) inventLost(n *simnode) {
 		x.tellMembers(n.addr(), m.left())
 	}
 }
+
+// The agents of eu-west have restarted. The thief of the gossip key repeats their old cards to the directors. The agents must still get the demand with a proof that they can
+// check. Without the demand, a full region takes all of its clients back.
+func Test_old_cards_keep_the_demand_from_no_agent(t *testing.T) {
+	testhelp.Long(t)
+	for name, move := range map[string]bool{"restarted": false, "moved": true} {
+		t.Run(name, func(t *testing.T) {
+			attackedAt(t, 0.3, 2, []int{2, 2, 2, 2}, 20*time.Millisecond, func(t *testing.T, s *simulation) { hideDemand(t, s, move) })
+		})
+	}
+}
+
+func hideDemand(t *testing.T, s *simulation, move bool) {
+	x := s.thief(t, 3, "10.9.9.9", "")
+	defer s.pass(3*time.Second, nil) // until his streams have ended
+	defer x.stop()
+	s.pass(20*time.Second, nil)
+	cards, _ := x.tableOf(t, s.nodes[0].addr())
+	cards = slices.DeleteFunc(cards, func(c gossiped) bool { return !strings.HasPrefix(c.Name, "eu-west/") })
+	for i, a := range s.agentsOf(1) {
+		a.leave()
+		s.pass(5*time.Second, nil)
+		if move {
+			a.ip = fmt.Sprintf("10.8.8.%d", i+1)
+		}
+		a.start()
+		s.pass(10*time.Second, nil)
+	}
+	for _, d := range s.nodes[:s.directors] {
+		x.keepTelling(10*time.Second, func() { d.life.mesh.TellDemand(100, map[string]health.Demand{"eu-west": {Share: 0.5}}) })
+		x.keepTelling(110*time.Millisecond, func() {
+			var news []gossiped
+			for _, c := range cards {
+				news = append(news, c.left(), c.aliveAgain(), c.left(), c)
+			}
+			go x.tellMembers(d.addr(), news...)
+		})
+	}
+	s.pass(time.Minute, nil)
+	var without time.Duration
+	s.pass(3*time.Minute, func() {
+		if _, ok := s.agentsOf(1)[0].life.mesh.Demand(); !ok {
+			without += step
+		}
+	})
+	if without > 0 {
+		t.Errorf("an agent did not know the demand for %v of three minutes", without)
+	}
+}
