@@ -387,9 +387,10 @@ func (p peer) movedFrom(member memberlist.Node, now time.Time) bool {
 	return ok && p.Addr != hostPort(member) && cardNumber(&member) < cardNumber(&n) && signerOf(&member) == signerOf(&n) && now.Sub(p.Seen) < sendAnyway
 }
 
-// isAmong says whether a member has the peer's name and address.
+// isAmong says whether a member has the peer's name and address. The members are sorted by name.
 func (p peer) isAmong(members []memberlist.Node) bool {
-	return slices.ContainsFunc(members, func(n memberlist.Node) bool { return n.Name == p.Name && hostPort(n) == p.Addr })
+	i, ok := slices.BinarySearchFunc(members, p.Name, func(n memberlist.Node, name string) int { return strings.Compare(n.Name, name) })
+	return ok && hostPort(members[i]) == p.Addr
 }
 
 // lost returns the addresses of peers that are no members, but not of agents whose address a member has now: it would answer, and each try exchanges the
