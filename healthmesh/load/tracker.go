@@ -164,7 +164,7 @@ func (l *Tracker) Update(r reading) (changed bool) {
 	l.value, l.at = load, r.at
 	moved = l.passOn(r.at) || moved
 	if was != fresh {
-		l.setState(fresh, errors.New("a reading succeeded"))
+		l.setState(fresh, errors.New("success"))
 	}
 	return was != fresh || moved || math.Abs(l.value-l.published) > loadStep*l.published
 }

@@ -134,7 +134,7 @@ func TestLoadAges(t *testing.T) {
 		for line := range strings.Lines(lines.String()) {
 			var short []string
 			for _, f := range strings.Fields(line) {
-				for _, key := range []string{"before=", "after=", "cause=", "age="} {
+				for _, key := range []string{"before=", "after=", "cause=", "age=", "reported="} {
 					if rest, ok := strings.CutPrefix(f, key); ok {
 						short = append(short, rest)
 					}
@@ -143,8 +143,8 @@ func TestLoadAges(t *testing.T) {
 			got = append(got, strings.Join(short, " "))
 		}
 		want := []string{
-			"unread unknown refused", "unknown read read 0s", "read old refused 3s", "old read read 0s",
-			"read old refused 3s", "old unknown refused 30s", "unknown read read 0s", "false true", "true false",
+			"unread unknown refused", "unknown read success 0s", "read old refused 3s", "old read success 0s",
+			"read old refused 3s", "old unknown refused 30s", "unknown read success 0s", "1000",
 		}
 		if strings.Join(got, "\n") != strings.Join(want, "\n") {
 			t.Errorf("log:\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
