@@ -37,6 +37,11 @@ func TestGettingStarted(t *testing.T) {
 		_ = exec.Command("sh", "-c", `for p in /proc/[0-9]*; do [ "$(readlink $p/cwd)" = "`+dir+`" ] && kill "${p#/proc/}"; done`).Run()
 		time.Sleep(time.Second)
 	})
+	run := func(command string) (string, error) {
+		cmd := exec.Command("bash", "-c", command)
+		cmd.Dir, cmd.Env = dir, append(os.Environ(), "PATH="+filepath.Dir(program)+":"+os.Getenv("PATH"))
+		return outputOf(cmd)
+	}
 	for _, b := range blocks {
 		if b[1] != "console" {
 			continue
@@ -46,15 +51,17 @@ func TestGettingStarted(t *testing.T) {
 			asks := strings.HasPrefix(command, "dig ") || strings.HasPrefix(command, "nearcast status") || strings.HasPrefix(command, "nearcast explain") ||
 				strings.HasPrefix(command, "nearcast drain") // refused until the other region is known to work
 			for end := time.Now().Add(deadline); ; time.Sleep(200 * time.Millisecond) {
-				cmd := exec.Command("bash", "-c", command)
-				cmd.Dir, cmd.Env = dir, append(os.Environ(), "PATH="+filepath.Dir(program)+":"+os.Getenv("PATH"))
-				out, err := outputOf(cmd)
+				out, err := run(command)
 				if err == nil && plainly(out) == plainly(want) {
 					break
 				}
-				refused := err != nil && strings.HasPrefix(command, "nearcast drain ") // on a busy machine, the other region can fail for a moment
-				if !asks && !refused || time.Now().After(end) {
+				if !asks || time.Now().After(end) {
 					t.Fatalf("%s: %v\n%s\nthe page says:\n%s", command, err, out, want)
+				}
+				if err == nil && strings.HasPrefix(command, "nearcast drain ") { // a second drain of the same region prints less
+					if out, err := run("nearcast undrain " + strings.Fields(command)[2]); err != nil {
+						t.Fatalf("undrain: %v\n%s", err, out)
+					}
 				}
 			}
 		}
