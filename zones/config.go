@@ -105,7 +105,7 @@ type ServiceConfig struct {
 	//   - manual: they stay in the other region until you run "nearcast return REGION". Until then, the region waits, also when it works again or its drain has ended. Use
 	//     this if the region has a database that can miss the newest data. Only with "steer: failover".
 	//
-	// With manual, it can happen that each region fails or waits. Then clients get the first of these that exists:
+	// With manual, it can happen that no region is left, because all of them are down or waiting. Then clients get the first of these that exists:
 	//
 	//   - the last_resort
 	//   - a region that works and waits

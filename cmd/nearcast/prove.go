@@ -28,8 +28,8 @@ problems:
   - Two regions are lost, and some clients get no address that works, although they have a third region or a last_resort. For example,
     the third region has the same address as a lost one, or the last_resort is in a lost region.
   - A region is lost, and some clients get no address of one type. For example, only this region had IPv6.
-  - A rule has "only", but some of its clients get another region. For example, an earlier rule also matches them, or
-    the last_resort of the rule is another service of this file, which sends them there.
+  - A rule has "only", but some of its clients get another region. For example, an earlier rule also matches these clients.
+    Or the rule's last_resort points to another service in this file, and that service uses a region that the rule does not allow.
   - A rule has "only", but it matches no client.
   - A region gets more load than its capacity, although another region has room.
 
