@@ -92,8 +92,7 @@ type ServiceConfig struct {
 	Answers int `mapstructure:"answers"`
 	// on or off: does the client subnet (RFC 7871) in a query choose the region? If off, the address of the resolver always chooses it. Optional, default on.
 	ECS string `mapstructure:"ecs"`
-	// A percentage of the service's capacity, 1 to 100. If directors get no check results about a region, they remove it from the answers. This key limits how much of the
-	// capacity can be missing then. Example: with 50 and four equal regions, at most two regions are removed. The first region without
+	// A percentage of the service's capacity, 1 to 100. If directors get no check results about a region, they remove it from the answers. All removed regions together may have at most this percentage of the capacity. Example: with 50 and four equal regions, at most two regions are removed. The first region without
 	// check results is always removed, even if it has more than this percentage. Optional, default 50.
 	MaxAutomaticRemoval int `mapstructure:"max_automatic_removal"`
 	// At least this many regions of the service must remain after "drain", "pin REGION down" or "shed REGION 100%". Otherwise, nearcast refuses the order, even

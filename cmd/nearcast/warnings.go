@@ -68,7 +68,7 @@ func (l *loaded) warnOfMesh(d *document) {
 	case !isRemote(m.Listen) && slices.ContainsFunc(m.Join, isRemote):
 		d.warn("mesh.listen", fmt.Sprintf("%s is a local address, so this node cannot reach the other machines in mesh.join. Set mesh.listen to an address that they can reach, or start the node with --mesh ADDRESS:PORT", m.Listen))
 	case len(m.Join) > 0 && isRemote(m.Listen) && !slices.ContainsFunc(m.Join, isRemote):
-		d.warn("mesh.join", "all of these addresses are on this machine, but mesh.listen is not. List the mesh addresses of the directors")
+		d.warn("mesh.join", "all of these are loopback addresses, but mesh.listen is not. List the mesh addresses of the directors")
 	}
 }
 

@@ -23,7 +23,7 @@ func TestWarnings(t *testing.T) {
 			ipv6, "services[0].rules[0]: no network in the geographic database is in XY", "services[0].rules[1]: no network in the geographic database is in Californai"}},
 		"one region for a net":     {"name: www", "name: www\n        ecs: off", nil},
 		"no mesh":                  {"mesh: {listen: '127.0.0.1:0'}\n", "", []string{": mesh: mesh.listen is missing. So this director gets no results", ipv6}},
-		"seeds of the example":     {"listen: '127.0.0.1:0'", "listen: '192.0.2.1:7946', join: ['127.0.0.1:7947'], key_file: key", []string{"no node has a key of its own", ":14: mesh.join: all of these addresses are on this machine", ipv6}},
+		"seeds of the example":     {"listen: '127.0.0.1:0'", "listen: '192.0.2.1:7946', join: ['127.0.0.1:7947'], key_file: key", []string{"no node has a key of its own", ":14: mesh.join: all of these are loopback addresses", ipv6}},
 		"longitude first":          {"[38.95, -77.45]", "[-77.45, 38.95]", []string{":3: regions[0].location: us-east is in the Antarctic", ipv6}},
 		"a name without a dot":     {"geo.example.com.zone", "nodot", []string{`:7: zones[0].file: the MX record of geo.example.com. names mail.example.com.geo.example.com., which does not exist. If this is a name of another zone, add its final dot`, ipv6}},
 		"a mail address in an SOA": {"geo.example.com.zone", "mail", []string{`:7: zones[0].file: the mail address in the SOA has "@"`, ipv6}},
