@@ -87,7 +87,16 @@ func (f *antiEntropy) run(ctx context.Context) {
 type askedNodes struct {
 	director time.Time            // when it last asked another director
 	shared   map[string]time.Time // when it last asked an address that a silent and another node share
+	answers  map[string]answer    // who answered lately, by address
 }
+
+// An answer says which node this one found when it called an address. A thief can claim any address, but cannot answer there.
+type answer struct {
+	name string
+	at   time.Time
+}
+
+const answerTime = time.Minute // for which an answer counts
 
 // requestMissingReports asks silent agents for their reports. If an agent stays silent, it also asks another director. It does this at most once a beat, since
 // that director sends all its reports.
@@ -130,7 +139,11 @@ func (c *eventLoop) requestMissingReports(now time.Time) {
 // silentLostAgents returns the silent agents that were lost within sendAnyway. A thief of the gossip key can say that they have left. The joiner tries them, too. But he can
 // make each of its rounds take longer than a lease, with invented members that hang.
 func (c *eventLoop) silentLostAgents(now time.Time) (all []memberlist.Node) {
+	maps.DeleteFunc(c.asked.answers, func(_ string, a answer) bool { return now.Sub(a.at) >= answerTime })
 	for _, p := range c.membership.peers {
+		if a, ok := c.asked.answers[p.Addr]; ok && a.name != p.Name || p.Addr == c.membership.addr {
+			continue // another node is there
+		}
 		n, ok := p.node()
 		if !ok || p.Region == "" || now.Sub(p.Seen) >= sendAnyway || p.isAmong(c.membership.nodes) {
 			continue

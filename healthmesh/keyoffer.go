@@ -62,6 +62,9 @@ func (c *eventLoop) updateCard(from memberlist.Node, by sender) {
 	if ip, ok := netip.AddrFromSlice(from.Addr); c.gossip.gated && (!ok || ip.Unmap() != by.ip) {
 		return // anybody can repeat a card, but not from the address of its node
 	}
+	if c.o.Role == roleDirector && by.addr.String() == hostPort(from) {
+		c.asked.answers[hostPort(from)] = answer{from.Name, time.Now()}
+	}
 	if now := time.Now(); !isOld {
 		c.membership.proofs[from.Name] = now // also of nodes whose packets are blocked
 		// A thief can be behind the same NAT. So only a node that this one has called counts as alive although others say that it is dead.

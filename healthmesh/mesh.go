@@ -203,7 +203,7 @@ func newEventLoop(o Options, past nodeState) *eventLoop {
 		demands:   demands{told: make(map[string]toldDemand), saved: health.DecodeOverflow(past.Overflow)},
 		limits:    signatureLimits{wasted: newTally[string](mergePause), reports: newTally[source](time.Second)},
 		saving:    saving{writer: newStateWriter(o.Disk, o.Log)},
-		asked:     askedNodes{shared: make(map[string]time.Time)},
+		asked:     askedNodes{shared: make(map[string]time.Time), answers: make(map[string]answer)},
 	}
 	c.rejected.init(o.Log)
 	c.reports.table.LearnNumbers(past.Numbers, now)
