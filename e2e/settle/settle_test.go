@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 
 	"github.com/nearcast/nearcast/geo"
+	"github.com/nearcast/nearcast/healthmesh/view"
 	"github.com/nearcast/nearcast/internal/testhelp"
 )
 
@@ -26,6 +27,7 @@ type scenario struct {
 	seed   uint64                           // of the resolvers
 
 	forged func(second int, clients []*cache, ask func(*cache))           // asks for clients that do not exist
+	lies   func(second int, v *view.View)                                 // after the event, changes what directors see
 	agents int                                                            // of each region; 0: one
 	reads  func(second int, r *region, agent int) (load float64, ok bool) // after the event, nil: the real load
 }

@@ -195,7 +195,12 @@ func run(t *testing.T, sc scenario) *result {
 		for _, r := range regions {
 			changed = r.update(&sc, s, demands[r.name]) || changed
 		}
-		mesh.view.Store(viewOf(regions))
+		seen := viewOf(regions)
+		if sc.lies != nil && s >= event {
+			sc.lies(s, seen)
+			changed = true
+		}
+		mesh.view.Store(seen)
 		if changed {
 			if err := keeper.Follow(ctx); err != nil {
 				t.Fatal(err)

@@ -29,6 +29,7 @@ const (
 	negotiation  = 15 * time.Second // after it became full, a region takes clients back at once for so long. Regions need some seconds to share the clients of a failed one
 	heavyGuests  = 2.5              // new guests may bring so many times their expected load
 	tolerance    = 1.1              // even then, the load must stay within so many times the wanted one
+	mostUnused   = 0.1              // of the wanted load. If more is unused, a region takes its own clients back at once
 	forgetStep   = 0.02             // of the overflow: see Forget
 )
 
@@ -163,7 +164,8 @@ func (c *Controller) decide(r *Region, arrived float64, lasted time.Duration) he
 	case wanted > now+above*room, wanted < now && c.negotiated < negotiation:
 		return d.ToPassOn(wanted)
 	case wanted < now-below*room, wanted <= 0:
-		return d.ToPassOn(approach(now, wanted, lasted, release))
+		// If no other region takes clients, they come back, and the decision grows without any effect. A thief of one region's key could cause this, and then take all of them.
+		return d.ToPassOn(min(approach(now, wanted, lasted, release), max(wanted, d.Guests)+mostUnused*room))
 	}
 	return c.decision
 }
