@@ -103,7 +103,7 @@ func (p *loadPhase) check(t *testing.T, after []loadSample) {
 		for s, now := range after {
 			most := math.Inf(1)
 			if s >= loadSettles {
-				most = loadTooMuch * max(loadTarget, now.level*1.05)
+				most = loadTooMuch * max(loadTarget, now.level)
 			}
 			if p.gentle && r != fullInLoad {
 				most = loadNextMost * loadTarget

@@ -11,7 +11,7 @@ import (
 
 // maxGroups is the most groups in the order of priority. If all regions are full, the clients of a failed region must reach distant regions, too. But each
 // additional group makes more classes of networks.
-const maxGroups = 8
+const maxGroups = 16
 
 // A priorityGroups lists the regions that answer, in groups. The first group is the nearest one. If all of its regions may
 // refuse a network, the next groups in rank order follow, until a group has a region that refuses none.

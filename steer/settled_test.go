@@ -35,7 +35,7 @@ func TestLoadsSettle(t *testing.T) {
 			v := steer.Rank(set, world()).Assume(steer.Assumption{Down: c.down, Loads: loads})
 			for _, r := range set.Regions {
 				got := 100 * v.Regions[r.Name].Load / r.Capacity
-				if want, ok := c.want[r.Name]; ok && math.Abs(got-want) > 9 {
+				if want, ok := c.want[r.Name]; ok && math.Abs(got-want) > 2 {
 					t.Errorf("%s has %.0f %%, not %.0f %%", r.Name, got, want)
 				}
 				t.Logf("%s has %.0f %%, and passes on %s", r.Name, got, steer.PassedOn(v.Regions[r.Name].Overflow))

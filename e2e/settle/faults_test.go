@@ -16,39 +16,38 @@ func rush(_, zone int) float64 {
 	return 1
 }
 
-// Agents may read a wrong load, or none. Each case begins at the event. The other regions must stay within their bounds, and the region itself, too, if it knows its load.
+// Agents may read a wrong load, or none. Each case begins at the event. No region may get much more than its target.
 func TestWrongLoads(t *testing.T) {
 	testhelp.Long(t)
-	const victim = "eu-mid"
+	const victim, most = "eu-mid", 0.9 // of the capacity
 	minutes := func(s int) int { return (s - event) / 60 }
 	for _, c := range []struct {
 		name   string
 		agents int
-		most   float64 // load of the victim, as a part of its capacity
 		reads  func(second int, r *region, agent int) (float64, bool)
 	}{
-		{"the load doubles for 15 s", 1, 0.95, func(s int, r *region, _ int) (float64, bool) {
+		{"the load doubles for 15 s", 1, func(s int, r *region, _ int) (float64, bool) {
 			if r.name == victim && s < event+15 {
 				return 2 * r.seen, true
 			}
 			return r.seen, true
 		}},
-		{"the load cannot be read for two minutes", 1, 0.95, func(s int, r *region, _ int) (float64, bool) {
+		{"the load cannot be read for two minutes", 1, func(s int, r *region, _ int) (float64, bool) {
 			return r.seen, r.name != victim || minutes(s) >= 2
 		}},
-		{"an agent lies", 1, 0.95, func(_ int, r *region, _ int) (float64, bool) {
+		{"an agent lies", 1, func(_ int, r *region, _ int) (float64, bool) {
 			if r.name == victim {
 				return 4 * r.capacity, true // its clients go elsewhere
 			}
 			return r.seen, true
 		}},
-		{"an agent starts again each minute", 1, 0.95, func(s int, r *region, _ int) (float64, bool) {
+		{"an agent starts again each minute", 1, func(s int, r *region, _ int) (float64, bool) {
 			if r.name == victim && s%60 == 0 {
 				r.agents[0].Controller = overflow.Controller{}
 			}
 			return r.seen, true
 		}},
-		{"two agents disagree by 20 %", 2, 1.05, func(_ int, r *region, agent int) (float64, bool) {
+		{"two agents disagree by 20 %", 2, func(_ int, r *region, agent int) (float64, bool) {
 			if r.name == victim {
 				return r.seen * (0.9 + 0.2*float64(agent)), true // directors believe the lower one
 			}
@@ -60,10 +59,7 @@ func TestWrongLoads(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				r := run(t, scenario{use: 0.5, demand: rush, end: event + 600, agents: c.agents, reads: c.reads})
 				for i, region := range places {
-					most, highest, at := 0.95, 0.0, 0
-					if region.Name == victim {
-						most = c.most
-					}
+					highest, at := 0.0, 0
 					for s := event; s < len(r.loads); s++ {
 						if r.loads[s][i] > highest {
 							highest, at = r.loads[s][i], s-event

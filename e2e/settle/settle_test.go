@@ -82,10 +82,9 @@ var world = sync.OnceValue(func() *geo.Table {
 })
 
 const (
-	settles  = 5 * ttl // seconds after the event
-	tooMuch  = 1.1     // times the load that is wanted
-	maxTurns = 2       // changes of direction
-	swing    = 0.04    // the least change of the load that counts for maxTurns, as a part of the capacity. One resolver can cause smaller ones
+	settles = 5 * ttl // seconds after the event
+	tooMuch = 1.1     // times the load that is wanted
+	swing   = 0.04    // the least change of the load that counts as a change of direction, as a part of the capacity. One resolver can cause smaller ones
 
 	forecastError = 0.12 // the forecast knows where people are, and not who uses which resolver
 )
@@ -96,9 +95,10 @@ type figures struct {
 	settled float64 // the highest load after the time to settle, divided by the wanted one
 	uneven  float64 // if all regions are full: the largest difference from the average in the end, as a part of the capacity
 	farther float64 // the average distance of users, divided by the least possible one
+	turns   float64 // changes of direction
 }
 
-var bounds = figures{flooded: tooMuch, settled: tooMuch, uneven: 0.06, farther: 1.2}
+var bounds = figures{flooded: tooMuch, settled: tooMuch, uneven: 0.06, farther: 1.2, turns: 2}
 
 // After a change, the load of each region settles within five TTLs. No region is flooded in the meantime.
 func TestLoadSettles(t *testing.T) {
@@ -115,7 +115,7 @@ func TestLoadSettles(t *testing.T) {
 }
 
 // Directors cannot see which resolvers are large. With bad luck, several large ones get the same region. These bounds are for such cases.
-var unlucky = figures{flooded: 1.2, settled: 1.2, uneven: 0.1, farther: 1.25}
+var unlucky = figures{flooded: 1.2, settled: 1.2, uneven: 0.1, farther: 1.25, turns: 2}
 
 // The resolvers of a scenario are a random choice. This test tries others.
 func TestOtherResolvers(t *testing.T) {
@@ -131,11 +131,13 @@ func TestOtherResolvers(t *testing.T) {
 
 func TestEachRegionFails(t *testing.T) {
 	testhelp.Long(t)
-	for _, use := range []float64{0.55, 0.7} {
+	overloaded := unlucky // above their capacity, regions have no reserve, so they pass on clients more often
+	overloaded.turns = 4
+	for use, most := range map[float64]figures{0.55: unlucky, 0.7: unlucky, 0.9: overloaded} {
 		for _, region := range places {
 			t.Run(fmt.Sprintf("%s at %.0f %%", region.Name, 100*use), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					run(t, scenario{use: use, end: event + 450, down: failing(region.Name)}).check(t, unlucky)
+					run(t, scenario{use: use, end: event + 450, down: failing(region.Name)}).check(t, most)
 				})
 			})
 		}
@@ -191,23 +193,23 @@ func (r *result) after(region int) (loads []float64) {
 // check holds a run against bounds.
 func (r *result) check(t *testing.T, most figures) {
 	level := r.level[len(r.level)-1]
-	got, wanted, highest, changes := figures{farther: r.km / r.least}, max(target, level), 0.0, 0
+	got, wanted, highest := figures{farther: r.km / r.least}, max(target, level), 0.0
 	for i := range places {
 		loads := r.after(i)
-		highest, changes = max(highest, slices.Max(loads)), max(changes, turns(loads))
+		highest, got.turns = max(highest, slices.Max(loads)), max(got.turns, float64(turns(loads)))
 		got.flooded = max(got.flooded, slices.Max(loads)/max(wanted, loads[0]))
 		got.settled = max(got.settled, slices.Max(loads[settles:])/wanted)
 		if last := loads[len(loads)-1]; level > target && last > 0.01 {
 			got.uneven = max(got.uneven, math.Abs(last-level))
 		}
 	}
-	t.Logf("highest load %.2f, wanted %.2f, %d turns, %.0f km (least %.0f), %+.3v", highest, wanted, changes, r.km, r.least, got)
+	t.Logf("highest load %.2f, wanted %.2f, %.0f km (least %.0f), %+.3v", highest, wanted, r.km, r.least, got)
 	for what, c := range map[string]struct{ got, most float64 }{
 		"the highest load, divided by the wanted one":                 {got.flooded, most.flooded},
 		"the highest load after five TTLs, divided by the wanted one": {got.settled, most.settled},
 		"the difference between a full region and the average":        {got.uneven, most.uneven},
 		"the distance of users, divided by the least possible one":    {got.farther, most.farther},
-		"the changes of direction":                                    {float64(changes), maxTurns},
+		"the changes of direction":                                    {got.turns, most.turns},
 	} {
 		if c.got > c.most {
 			t.Errorf("%s: %.3g, want at most %g", what, c.got, c.most)

@@ -38,7 +38,10 @@ const reserve = 0.02
 
 // AllowedUse returns the load that a region may have before it passes on clients, as a part of its capacity: its target, or more if all regions are full. Then
 // level is the load of all regions that its clients can get, as a part of their capacity.
-func AllowedUse(target, level float64) float64 { return max(target, (1+reserve)*level) }
+func AllowedUse(target, level float64) float64 {
+	free := max(1-level, 0)
+	return max(target, level+min(reserve*level, free/2)) // the reserve must not overload a region
+}
 
 // An Overflow says which clients a full region passes on. From 0 to 1, it passes on more and more of its guests. From 1 to 2, it also passes on more and more of its own
 // clients. So a region never moves its own clients to make room for guests.

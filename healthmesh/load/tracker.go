@@ -183,10 +183,12 @@ func (l *Tracker) passOn(now time.Time) (changed bool) {
 	lasted := min(now.Sub(l.decided), l.c.MaxAge)
 	l.decided = now
 	var ok bool
-	if r.Demand, ok = l.follow.Demand(); !ok {
-		return l.overflow.Forget(lasted)
+	if r.Demand, ok = l.follow.Demand(); ok {
+		changed = l.overflow.Update(r, lasted)
+	} else {
+		changed = l.overflow.Forget(lasted)
 	}
-	return l.overflow.Update(r, lasted) || math.Abs(l.overflow.Expected()-l.expected) > loadStep*l.expected
+	return changed || math.Abs(l.overflow.Expected()-l.expected) > loadStep*l.expected
 }
 
 // smooth moves an exponentially weighted average towards a value that was read after a time. The weight of what was before falls

@@ -184,17 +184,17 @@ func TestReloadKeepsLoad(t *testing.T) {
 	}
 }
 
-// After a restart, an agent reports its saved decision before any director has told the demand, unless the region is no longer full.
+// After a restart, an agent reports its saved decision before any director has told the demand. A region that is no longer full keeps its own clients.
 func TestTheSavedDecision(t *testing.T) {
 	const saved = health.AllGuests + 0.25
-	for load, want := range map[float64]uint16{78: saved.Encode(), 30: 0} {
+	for first, want := range map[reading]health.Overflow{{load: 78}: saved, {err: errors.New("refused")}: saved, {load: 30}: health.AllGuests} {
 		l := Tracker{capacity: 100, log: slog.New(slog.DiscardHandler), follow: Follow{
 			Target: 0.8, Saved: saved, Demand: func() (health.Demand, bool) { return health.Demand{}, false },
 		}}
-		l.Update(reading{load: load, at: time.Now()})
+		l.Update(reading{first.load, time.Now(), first.err})
 		var s health.Status
-		if l.AddTo(&s); s.Overflow != want {
-			t.Errorf("with a load of %g, the agent reports the overflow %d, want %d", load, s.Overflow, want)
+		if l.AddTo(&s); s.Overflow != want.Encode() {
+			t.Errorf("after the load %g and the error %v, the agent reports the overflow %.2f, want %.2f", first.load, first.err, health.DecodeOverflow(s.Overflow), want)
 		}
 	}
 }

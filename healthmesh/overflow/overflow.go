@@ -29,7 +29,7 @@ const (
 	negotiation  = 15 * time.Second // after it became full, a region takes clients back at once for so long. Regions need some seconds to share the clients of a failed one
 	heavyGuests  = 2.5              // new guests may bring so many times their expected load
 	tolerance    = 1.1              // even then, the load must stay within so many times the wanted one
-	mostUnused   = 0.1              // of the wanted load. If more is unused, a region takes its own clients back at once
+	mostUnused   = 0.1              // of the wanted load. If more is unused, a region takes clients back at once
 	forgetStep   = 0.02             // of the overflow: see Forget
 )
 
@@ -84,10 +84,10 @@ func (c *Controller) rescale(d *health.Demand) {
 	c.share, c.moved, c.forgotten = d.Share, d.Moved, 0
 }
 
-// Resume continues with the decision of the agent's last process, until directors tell the demand. If the load is far below the target, this decision is out of date.
+// Resume continues with the decision of the agent's last process, until directors tell the demand. If the load is far below the target, the region keeps its own clients.
 func (c *Controller) Resume(last health.Overflow, r Region) {
-	if !c.begun && tolerance*r.Load >= r.Target*r.Capacity {
-		c.decision = last
+	if c.decision = last; !r.Unread && tolerance*r.Load < r.Target*r.Capacity {
+		c.decision = min(last, health.AllGuests)
 	}
 }
 
@@ -114,7 +114,6 @@ func (c *Controller) Update(r Region, lasted time.Duration) (changed bool) {
 	if c.unread += lasted; !r.Unread {
 		c.unread = 0
 	} else if !c.begun || c.unread >= forgets {
-		c.perPart, c.share = 0, 0
 		return c.Forget(lasted)
 	}
 	d := &r.Demand
@@ -164,14 +163,15 @@ func (c *Controller) decide(r *Region, arrived float64, lasted time.Duration) he
 	case wanted > now+above*room, wanted < now && c.negotiated < negotiation:
 		return d.ToPassOn(wanted)
 	case wanted < now-below*room, wanted <= 0:
-		// If no other region takes clients, they come back, and the decision grows without any effect. A thief of one region's key could cause this, and then take all of them.
-		return d.ToPassOn(min(approach(now, wanted, lasted, release), max(wanted, d.Guests)+mostUnused*room))
+		// While no other region takes clients, the decision grows without any effect. So it can be far too high when one takes them again.
+		return d.ToPassOn(min(approach(now, wanted, lasted, release), wanted+mostUnused*room))
 	}
 	return c.decision
 }
 
 // Forget lets the region take its clients back slowly, because the demand or the load is not known. It says whether the decision changed.
 func (c *Controller) Forget(lasted time.Duration) (changed bool) {
+	c.perPart, c.share = 0, 0
 	if c.forgotten += lasted.Seconds() / forgets.Seconds(); c.forgotten < forgetStep || c.decision == 0 {
 		return false
 	}

@@ -89,6 +89,9 @@ func TestWithoutNewsTheRegionTakesItsClientsBack(t *testing.T) {
 			t.Fatalf("from %.2f to %.2f", before, c.Decision().Own())
 		}
 	}
+	if c.Expected() != 0 {
+		t.Errorf("it still expects a load of %.0f", c.Expected())
+	}
 	if c.Decision().Own() != 0 || changes > 1/forgetStep {
 		t.Errorf("it passes on %.2f after %d changes", c.Decision().Own(), changes)
 	}
