@@ -184,7 +184,7 @@ func (b *balance) kept(c *candidate) float64 {
 func (b *balance) settle() {
 	n := len(b.regions)
 	levels := make([]float64, len(b.sets)) // the load of the regions of each set, divided by their capacity
-	for range settleRounds {
+	for round := range settleRounds {
 		movable, level := make([]health.Movable, n), make([]float64, n)
 		copy(b.load, b.fixed)
 		for i := range b.cohorts {
@@ -202,6 +202,12 @@ func (b *balance) settle() {
 				level[to.region] += all * levels[c.set]
 			})
 		}
+		for i, set := range b.sets {
+			levels[i] = b.levelOf(set)
+		}
+		if round == 0 {
+			continue // the levels were not known yet
+		}
 		changed := 0.0
 		for i, r := range b.regions {
 			m, was := movable[i], b.overflow[i]
@@ -211,9 +217,6 @@ func (b *balance) settle() {
 			}
 			b.overflow[i] = m.ToPassOn(m.PassedOn(was) + b.load[i] - room)
 			changed = max(changed, math.Abs(float64(b.overflow[i]-was)))
-		}
-		for i, set := range b.sets {
-			levels[i] = b.levelOf(set)
 		}
 		if changed < settled {
 			return

@@ -2,9 +2,11 @@ package steer_test
 
 import (
 	"math"
+	"slices"
 	"testing"
 
 	"github.com/nearcast/nearcast/steer"
+	"github.com/nearcast/nearcast/zones"
 )
 
 // Each case has the loads that regions would have if they kept their clients, and the loads in the end, in percent of the capacity.
@@ -33,6 +35,9 @@ func TestLoadsSettle(t *testing.T) {
 				loads[region] = percent / 100
 			}
 			v := steer.Rank(set, world()).Assume(steer.Assumption{Down: c.down, Loads: loads})
+			if !slices.ContainsFunc(set.Regions, func(r zones.Region) bool { return v.Regions[r.Name].Overflow < 0.01 }) {
+				t.Error("all regions pass on clients, although one of them must take them")
+			}
 			for _, r := range set.Regions {
 				got := 100 * v.Regions[r.Name].Load / r.Capacity
 				if want, ok := c.want[r.Name]; ok && math.Abs(got-want) > 2 {

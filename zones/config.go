@@ -107,7 +107,7 @@ type ServiceConfig struct {
 	// With manual, it can happen that no region is left, because all of them are down or waiting. Then clients get the first of these that exists:
 	//
 	//   - the last_resort
-	//   - a region that works and waits
+	//   - a waiting region that works again
 	//   - the region that they had last, although it fails
 	Failback string `mapstructure:"failback"`
 	// With failback auto: how long a region must work again before clients come back, 0s to 12h. Until then, it gets clients only if no other region works, or if all others are full. It also waits

@@ -131,7 +131,7 @@ func TestOtherResolvers(t *testing.T) {
 
 func TestEachRegionFails(t *testing.T) {
 	testhelp.Long(t)
-	overloaded := unlucky // above their capacity, regions have no reserve, so they pass on clients more often
+	overloaded := unlucky // above their capacity, regions have little reserve, so they pass on clients more often
 	overloaded.turns = 4
 	for use, most := range map[float64]figures{0.55: unlucky, 0.7: unlucky, 0.9: overloaded} {
 		for _, region := range places {

@@ -34,13 +34,18 @@ func (m Movable) ToPassOn(part float64) Overflow {
 }
 
 // reserve is how much more than the average each region takes if all are full. Otherwise all would pass on clients, and none would take them.
-const reserve = 0.02
+const (
+	reserve         = 0.02
+	overloadReserve = 0.005 // above the capacity, each additional client does harm
+)
 
 // AllowedUse returns the load that a region may have before it passes on clients, as a part of its capacity: its target, or more if all regions are full. Then
 // level is the load of all regions that its clients can get, as a part of their capacity.
 func AllowedUse(target, level float64) float64 {
-	free := max(1-level, 0)
-	return max(target, level+min(reserve*level, free/2)) // the reserve must not overload a region
+	if level > 1 {
+		return level + min(overloadReserve, (level-1)/2)
+	}
+	return max(target, level+min(reserve*level, (1-level)/2)) // the reserve must not overload a region
 }
 
 // An Overflow says which clients a full region passes on. From 0 to 1, it passes on more and more of its guests. From 1 to 2, it also passes on more and more of its own
