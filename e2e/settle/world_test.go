@@ -75,7 +75,7 @@ func (r *region) update(sc *scenario, second int, demand health.Demand) (changed
 		if r.isDown || second < 2*ttl { // until then, some resolvers have not asked yet
 			continue
 		}
-		changed = a.Update(overflow.Region{Load: a.load, Unread: !ok, Capacity: r.capacity, Target: target, Delay: ttl*time.Second/2 + smoothing, Demand: demand}, time.Second) || changed
+		changed = a.Update(overflow.Region{Load: a.load, Unread: !ok, Capacity: r.capacity, Target: target, TTL: ttl * time.Second, Smooth: smoothing, Demand: demand}, time.Second) || changed
 	}
 	return changed
 }

@@ -175,7 +175,7 @@ func (l *Tracker) passOn(now time.Time) (changed bool) {
 		l.overflow = overflow.Controller{}
 		return false
 	}
-	r := overflow.Region{Load: l.value, Unread: l.err != nil, Capacity: cmp.Or(l.live, l.capacity), Target: l.follow.Target, Delay: l.follow.TTL/2 + l.c.Smooth}
+	r := overflow.Region{Load: l.value, Unread: l.err != nil, Capacity: cmp.Or(l.live, l.capacity), Target: l.follow.Target, TTL: l.follow.TTL, Smooth: l.c.Smooth}
 	if l.decided.IsZero() {
 		l.overflow.Resume(l.follow.Saved, r)
 		l.decided = now

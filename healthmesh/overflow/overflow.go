@@ -35,7 +35,8 @@ const (
 
 // A Controller is the state of the decision. The zero Controller passes on nothing.
 type Controller struct {
-	early, late  delayed // the part of all clients that the region had, if connections end at once, and if they last long
+	early        float64 // the part of all clients that the smoothed load shows, if clients follow the answers at once
+	late         delayed // the same if they wait for the TTL, and their connections last long
 	perPart      float64 // the load if the region had all clients; 0: not known
 	share, moved float64 // of the last demand
 	begun        bool
@@ -61,24 +62,24 @@ func (d *delayed) follow(value float64, lasted, delay time.Duration) float64 {
 // begin forgets all estimates. The region has had a part of all clients for long.
 func (c *Controller) begin(share float64) {
 	for i := range stages {
-		c.early[i], c.late[i] = share, share
+		c.late[i] = share
 	}
-	c.perPart = 0
+	c.early, c.perPart = share, 0
 }
 
 // rescale adapts what the controller knows to other queries. If more clients ask for the region, or somebody invents them, the load of the region has not changed by
 // that. So all of its clients together have the same load as before. Only new answers change the load.
 func (c *Controller) rescale(d *health.Demand) {
 	switch before := d.Share - (d.Moved - c.moved); {
-	case before <= 0:
-	case c.share == 0: // until now, the sample had no client of the region, so nothing is known of them
+	case before < few: // too few for a ratio, or only an error of rounding
+	case c.perPart == 0, max(c.share, c.late[stages-1]) < few: // until now, nothing was known of the region's clients
 		c.begin(before)
-	default:
+	case c.share >= few:
 		factor := before / c.share
 		for i := range stages {
-			c.early[i] *= factor
 			c.late[i] *= factor
 		}
+		c.early *= factor
 		c.perPart /= factor
 	}
 	c.share, c.moved, c.forgotten = d.Share, d.Moved, 0
@@ -105,7 +106,8 @@ type Region struct {
 	Load, Capacity float64
 	Unread         bool          // the load cannot be read now
 	Target         float64       // the part of the capacity above which the region passes on clients
-	Delay          time.Duration // until the load shows that the answers have changed, without the connections
+	TTL            time.Duration // of the answers
+	Smooth         time.Duration // the time constant with which the load is smoothed
 	Demand         health.Demand
 }
 
@@ -122,9 +124,10 @@ func (c *Controller) Update(r Region, lasted time.Duration) (changed bool) {
 		c.begin(d.Share)
 		c.decision, c.begun = d.Passed, true // perhaps by the agent's last process
 	}
-	early, late := c.early.follow(d.Share, lasted, r.Delay), c.late.follow(d.Share, lasted, r.Delay+connections/2)
+	c.early = approach(c.early, d.Share, lasted, max(r.Smooth, time.Nanosecond))
+	late := c.late.follow(d.Share, lasted, r.Smooth+r.TTL/2+connections/2)
 	if !r.Unread {
-		c.estimate(&r, min(early, late), max(early, late), lasted)
+		c.estimate(&r, min(d.Share, c.early, late), max(d.Share, c.early, late), lasted)
 	}
 	was := c.decision
 	if was > 0 {
@@ -136,9 +139,13 @@ func (c *Controller) Update(r Region, lasted time.Duration) (changed bool) {
 	return c.decision != was
 }
 
-// estimate corrects the load of a client. The region now has between least and most of all clients, because nobody knows how long connections last. So the estimate
+// estimate corrects the load of a client. The region now has between least and most of all clients, because nobody knows how fast they follow the answers. So the estimate
 // changes only if no number between these two explains the load.
 func (c *Controller) estimate(r *Region, least, most float64, lasted time.Duration) {
+	if d := &r.Demand; d.Share+d.Own+d.Guests == 0 {
+		c.perPart = d.Total // the region is out of the answers, so its load says nothing about clients. It expects average ones
+		return
+	}
 	perPart := func(share float64) float64 { return (r.Load + max(few-share, 0)*r.Demand.Total) / max(share, few) }
 	low, high := perPart(most), perPart(least)
 	if c.perPart == 0 {

@@ -29,7 +29,7 @@ func TestAFullRegionSettles(t *testing.T) {
 				}
 				before := c.Decision().Own()
 				load = all * followed
-				c.Update(Region{Load: load, Capacity: 100, Target: 0.8, Delay: ttl * time.Second / 2, Demand: health.Demand{
+				c.Update(Region{Load: load, Capacity: 100, Target: 0.8, TTL: ttl * time.Second, Demand: health.Demand{
 					Share: shares[s], Moved: shares[s] - shares[0], Movable: health.Movable{Own: 0.3}, Passed: c.Decision(), Total: all,
 				}}, time.Second)
 				if part := c.Decision().Own(); part != before && (part > before) != rising {
@@ -50,7 +50,7 @@ func TestAFullRegionSettles(t *testing.T) {
 // A region without clients does not know how heavy they are. It must not refuse them.
 func TestAnIdleRegionTakesClients(t *testing.T) {
 	var c Controller
-	r := Region{Load: 0.1, Capacity: 100, Target: 0.8, Delay: 15 * time.Second, Demand: health.Demand{Total: 120}}
+	r := Region{Load: 0.1, Capacity: 100, Target: 0.8, TTL: 30 * time.Second, Demand: health.Demand{Total: 120}}
 	for range 600 {
 		c.Update(r, time.Second)
 	}
@@ -66,7 +66,7 @@ func TestAnIdleRegionTakesClients(t *testing.T) {
 // After a restart, an agent goes on with the part that directors still apply.
 func TestARestartChangesNothing(t *testing.T) {
 	var c Controller
-	r := Region{Load: 80, Capacity: 100, Target: 0.8, Delay: 15 * time.Second, Demand: health.Demand{Share: 0.2, Movable: health.Movable{Own: 0.3}, Passed: health.AllGuests + 1./3, Total: 400}}
+	r := Region{Load: 80, Capacity: 100, Target: 0.8, TTL: 30 * time.Second, Demand: health.Demand{Share: 0.2, Movable: health.Movable{Own: 0.3}, Passed: health.AllGuests + 1./3, Total: 400}}
 	for range 60 {
 		c.Update(r, time.Second)
 		if math.Abs(c.Decision().Own()-1./3) > above {
@@ -100,7 +100,7 @@ func TestWithoutNewsTheRegionTakesItsClientsBack(t *testing.T) {
 // The region already has clients, for example from another DNS server. The first queries come from elsewhere, and then its own clients ask, too. They bring no new load.
 func TestTheFirstQueriesMoveNobody(t *testing.T) {
 	var c Controller
-	r := Region{Load: 40, Capacity: 100, Target: 0.8, Delay: 25 * time.Second, Demand: health.Demand{Total: 150}}
+	r := Region{Load: 40, Capacity: 100, Target: 0.8, Smooth: 10 * time.Second, TTL: 30 * time.Second, Demand: health.Demand{Total: 150}}
 	for s := range 600 {
 		if s == 20 {
 			r.Demand.Share, r.Demand.Before, r.Demand.Own = 0.05, 0.05, 0.05
@@ -119,7 +119,7 @@ func TestTheFirstQueriesMoveNobody(t *testing.T) {
 func TestGuestsArePassedOnFirst(t *testing.T) {
 	for _, unread := range []bool{false, true} {
 		var c Controller
-		r := Region{Load: 60, Capacity: 100, Target: 0.8, Delay: 15 * time.Second, Demand: health.Demand{Share: 0.2, Movable: health.Movable{Own: 0.2}, Total: 300}}
+		r := Region{Load: 60, Capacity: 100, Target: 0.8, TTL: 30 * time.Second, Demand: health.Demand{Share: 0.2, Movable: health.Movable{Own: 0.2}, Total: 300}}
 		c.Update(r, time.Second)
 		r.Unread, r.Demand.Share, r.Demand.Moved, r.Demand.Guests = unread, 0.4, 0.2, 0.2
 		c.Update(r, time.Second)
@@ -131,6 +131,35 @@ func TestGuestsArePassedOnFirst(t *testing.T) {
 		}
 		if unread && (c.Decision() > 0 || c.Expected() > 0) {
 			t.Errorf("long after the last reading, the overflow is %.2f and the expected load %.0f, want none", c.Decision(), c.Expected())
+		}
+	}
+}
+
+// A region with much room leaves the answers, and returns. It must not believe that it is full, however fast its clients follow.
+func TestARegionThatReturnsIsNotFull(t *testing.T) {
+	const leaves, smoothing = 100, 10 * time.Second
+	for _, out := range []int{3, 30, 300} { // seconds
+		for _, cached := range []int{1, 30} { // seconds
+			var c Controller
+			var shares []float64
+			r := Region{Load: 60, Capacity: 100, Target: 0.8, Smooth: smoothing, TTL: 30 * time.Second}
+			for s := range leaves + out + 200 {
+				share, load := 0.3, 3.0 // health checks cause load, too
+				if s >= leaves && s < leaves+out {
+					share = 0
+				}
+				shares = append(shares, share)
+				for ago := range cached {
+					load += 190 * shares[max(s-ago, 0)] / float64(cached)
+				}
+				r.Load = approach(r.Load, load, time.Second, smoothing)
+				// The numbers of several directors do not add up exactly.
+				r.Demand = health.Demand{Share: share, Moved: 0.999 * (share - 0.3), Movable: health.Movable{Own: share}, Total: 200}
+				if c.Update(r, time.Second); c.Decision() > 0 {
+					t.Errorf("out for %d s, caches for %d s: %d s after its return, it expects a load of %.0f, want 60", out, cached, s-leaves-out, c.Expected())
+					break
+				}
+			}
 		}
 	}
 }
