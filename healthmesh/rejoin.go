@@ -217,7 +217,7 @@ func seedProblem(err error) string {
 		return "a name in mesh.join has no address: correct the name, or see if this machine can resolve it"
 	}
 	if refusesKey(err) {
-		return "a node of mesh.join closed the connection: probably it has another gossip key than this node. Compare mesh.key_file on both nodes. Replace the wrong file, and restart its node"
+		return "a node of mesh.join closed the connection: probably it has another gossip key than this node. Compare mesh.key_file on both nodes. Replace the wrong file, and restart its node. If the files are the same, compare mesh.label"
 	}
 	return "a node of mesh.join does not answer: see if it runs, and if a firewall blocks its port"
 }

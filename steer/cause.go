@@ -60,7 +60,7 @@ func overflowCause(v *view.View, r *view.Region) string {
 	case r.Overflow <= health.AllGuests:
 		return passes + ", to limit its load"
 	case r.Expected > r.Load:
-		return fmt.Sprintf("full, because a load of %s is expected, so it %s", Amount(r.Expected), passes)
+		return fmt.Sprintf("would be full, so it %s, and then expects a load of %s", passes, Amount(r.Expected))
 	}
 	return "full, so it " + passes
 }

@@ -113,7 +113,7 @@ func TestWhyClientsArePassedOn(t *testing.T) {
 		want           string
 	}{
 		{250, 240, false, "full, so it passes on 25 % of its clients; checks succeed"},
-		{60, 240, false, "full, because a load of 240 is expected, so it passes on 25 % of its clients; checks succeed"},
+		{60, 240, false, "would be full, so it passes on 25 % of its clients, and then expects a load of 240; checks succeed"},
 		{-1, 240, false, "its load cannot be read. The agents expect a load of 240, so it passes on 25 % of its clients; checks succeed"},
 		{-1, 0, false, "was full when it last reported a load, so it still passes on 25 % of its clients, for up to 10 minutes; checks succeed"},
 		{-1, 0, true, "was full when it last reported a load, so it still passes on 25 % of its clients; checks succeed (frozen at d1)"},

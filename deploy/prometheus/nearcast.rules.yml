@@ -47,8 +47,8 @@ groups:
         for: 20s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.region }} fails, and gets no clients"
-          description: "Its users get another region, which may be farther away. Run 'nearcast status' to see the cause, and repair the region before the next one fails."
+          summary: "{{ $labels.region }} fails for all of its services"
+          description: "Its users get another region if one works. It may be farther away. Run 'nearcast status' to see the cause, and repair the region before the next one fails."
           runbook_url: https://github.com/nearcast/nearcast/blob/main/docs/OPERATING.md#nearcastregionout
 
       - alert: NearcastRegionKept

@@ -82,7 +82,7 @@ func makeStatus(node string, s *steer.Snapshot, v *view.View, transferred []dnss
 		st.Warnings = append(st.Warnings, text)
 	}
 	if v.Isolated {
-		st.Warnings = append(st.Warnings, "this director gets no reports, so its answers do not follow failures. Read its log. Check that agents run, that they reach it, and that it has the same gossip key")
+		st.Warnings = append(st.Warnings, "this director gets no reports, so its answers do not follow failures. Read its log. Check that agents run, that they reach it, and that it has the same gossip key and mesh.label")
 	}
 	for _, region := range s.Set.Regions {
 		r := v.Regions[region.Name]
@@ -106,7 +106,7 @@ func makeStatus(node string, s *steer.Snapshot, v *view.View, transferred []dnss
 		}
 	}
 	for _, g := range v.Gone {
-		if g.Role == "director" && !g.Left && g.Refused == "" {
+		if g.Role == "director" && !g.Left && g.Refused == "" && !v.Isolated { // an isolated director has lost all others, although they may work
 			st.Warnings = append(st.Warnings, "the other nodes have lost the director "+g.Name+"; if it does not run, start it. If it runs, restart it, or look at its network")
 		}
 	}
@@ -149,16 +149,16 @@ func refusals(v *view.View) (warnings []string) {
 		return strings.Join(names, ", ")
 	}
 	if nodes := named(view.OtherGossipKey); nodes != "" && len(v.Members) > 1 {
-		warnings = append(warnings, "these nodes run, but probably have another gossip key than this director: "+nodes+"; copy mesh.key_file from this director, and restart them")
+		warnings = append(warnings, "these nodes run, but probably have another gossip key than this director: "+nodes+"; copy mesh.key_file from this director, and restart them. If the keys are the same, compare mesh.label")
 	} else if nodes != "" {
-		warnings = append(warnings, "this director probably has another gossip key than the other nodes: "+nodes+"; copy mesh.key_file from a node that works, and restart the nodes that have another one")
+		warnings = append(warnings, "this director probably has another gossip key than the other nodes: "+nodes+"; copy mesh.key_file from a node that works, and restart the nodes that have another one. If the keys are the same, compare mesh.label")
 	}
 	if nodes := named(view.UnlistedKey); nodes != "" {
 		warnings = append(warnings, "these nodes run, but this director refuses them, because its configuration does not list their public keys: "+nodes+
 			`; if they are yours, add the keys to agent_keys of their region, or to mesh.directors. To see the key of a node, run this there, with the file of mesh.identity: nearcast keygen agent --out node.key`)
 	}
 	if nodes := named(view.NoIdentity); nodes != "" {
-		warnings = append(warnings, "these nodes run, but this director refuses them, because they have no key of their own: "+nodes+"; set mesh.identity there, and restart them")
+		warnings = append(warnings, "these nodes run, but this director refuses them, because they have no key of their own: "+nodes+"; set mesh.identity there, and restart them. If the keys are the same, compare mesh.label")
 	}
 	return warnings
 }
