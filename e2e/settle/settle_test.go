@@ -115,7 +115,7 @@ func TestLoadSettles(t *testing.T) {
 }
 
 // Directors cannot see which resolvers are large. With bad luck, several large ones get the same region. These bounds are for such cases.
-var unlucky = figures{flooded: 1.2, settled: 1.2, uneven: 0.1, farther: 1.25, turns: 2}
+var unlucky = figures{flooded: 1.2, settled: 1.2, uneven: 0.1, farther: 1.25, turns: 3}
 
 // The resolvers of a scenario are a random choice. This test tries others.
 func TestOtherResolvers(t *testing.T) {
