@@ -14,6 +14,7 @@ import (
 const (
 	loadSettles  = 10 * loadTTL // seconds after a change
 	loadTooMuch  = 1.2          // times the load that is wanted
+	loadFarther  = 1.4          // times the least possible distance of users
 	loadTurns    = 4            // changes of direction
 	loadTurnSize = 0.1          // part of the capacity; smaller changes are resolvers that come and go
 	loadServed   = 0.95         // part of the users with a connection. Users without one would hide the load
@@ -75,6 +76,11 @@ func TestFullRegion(t *testing.T) {
 			}
 		}
 		p.check(t, smoothSamples(samples))
+		km, least := w.distance()
+		t.Logf("users are %.0f km from their region, and at least %.0f km are necessary", km, least)
+		if km > loadFarther*least {
+			t.Errorf("%s: users are more than %g times as far away as necessary", p.name, loadFarther)
+		}
 	}
 }
 

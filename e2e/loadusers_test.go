@@ -153,19 +153,19 @@ func (w *loadWorld) addUsers(area int) {
 			of = large
 		}
 		resolver, user := of[i%len(of)], w.anyIn(userNetwork(area))
-		w.running.Go(func() { w.live(resolver, user) })
+		w.running.Go(func() { w.live(area, resolver, user) })
 	}
 }
 
 // live makes one visit after the other, until the world ends. So each user has one connection, if the backends have enough.
-func (w *loadWorld) live(r *cachingResolver, user netip.Addr) {
+func (w *loadWorld) live(area int, r *cachingResolver, user netip.Addr) {
 	pauseFor(w.living, rand.N(loadTTL*time.Second)) // not all users come at the same moment
 	for w.living.Err() == nil {
 		backend, err := r.lookup(user)
 		if err != nil {
 			w.t.Errorf("resolver %v: %v", r.address, err)
 		}
-		if err != nil || !w.visit(backend) {
+		if err != nil || !w.visit(area, backend) {
 			w.failures.Add(1)
 			pauseFor(w.living, rand.N(2*retryPause))
 		}
@@ -176,7 +176,10 @@ func (w *loadWorld) live(r *cachingResolver, user netip.Addr) {
 var visitors = &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
 
 // visit holds a connection to a backend for some time. It returns false if there is none, or if it breaks.
-func (w *loadWorld) visit(backend netip.Addr) bool {
+func (w *loadWorld) visit(area int, backend netip.Addr) bool {
+	visits := &w.visits[area][backend.As4()[2]-1]
+	visits.Add(1)
+	defer visits.Add(-1)
 	ctx, end := context.WithTimeout(w.living, rand.N(longestVisit))
 	defer end()
 	q, err := http.NewRequestWithContext(ctx, http.MethodGet, fmt.Sprintf("http://%v:%d/", backend, w.http), nil)

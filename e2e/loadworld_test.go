@@ -14,6 +14,9 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/nearcast/nearcast/geo"
+	"github.com/nearcast/nearcast/internal/testhelp"
 )
 
 // The world of TestFullRegion.
@@ -27,14 +30,15 @@ const (
 
 // loadAreas have a region each, and users near it. When the demand in eu-west has doubled, it is 120 % of the region's capacity, and all regions together have 56 %. Without
 // us-east, they have 75 %.
-var loadAreas = []struct {
-	name, location string
-	users          int
+var loadAreas = [...]struct {
+	name  string
+	at    geo.Point
+	users int
 }{
-	{"us-east", "[38.95, -77.45]", 140},
-	{"eu-west", "[53.35, -6.26]", 240},
-	{"ap-south", "[19.08, 72.88]", 140},
-	{"ap-east", "[35.68, 139.69]", 140},
+	{"us-east", geo.Point{Lat: 38.95, Lon: -77.45}, 140},
+	{"eu-west", geo.Point{Lat: 53.35, Lon: -6.26}, 240},
+	{"ap-south", geo.Point{Lat: 19.08, Lon: 72.88}, 140},
+	{"ap-east", geo.Point{Lat: 35.68, Lon: 139.69}, 140},
 }
 
 // A loadWorld has directors and agents as real processes. The test itself provides the backends, the resolvers and the users. The fields belong to the goroutine of the test.
@@ -44,9 +48,10 @@ type loadWorld struct {
 	resolvers [][]*cachingResolver // by area
 	random    *rand.Rand           // for the addresses of resolvers and users, which are the same in each run
 	users     int
-	living    context.Context // ends the users
-	running   sync.WaitGroup  // has the users
-	failures  atomic.Int64    // of users: they got no connection, or it broke
+	living    context.Context                              // ends the users
+	running   sync.WaitGroup                               // has the users
+	failures  atomic.Int64                                 // of users: they got no connection, or it broke
+	visits    [len(loadAreas)][len(loadAreas)]atomic.Int64 // at this moment, by area of the user and region
 }
 
 // newLoadWorld starts all nodes. It returns when every director sees that all regions work.
@@ -92,8 +97,8 @@ func (w *loadWorld) config() string {
 	}
 	fmt.Fprintf(&b, "]\nregions:\n")
 	for i, a := range loadAreas {
-		fmt.Fprintf(&b, "  - {name: %s, location: %s, capacity: %d, target_load: %.0f, load: {url: \"http://%s/load\", json: connections}}\n",
-			a.name, a.location, loadCapacity, 100*loadTarget, fmt.Sprintf("127.0.%d.1:%d", i+1, w.http))
+		fmt.Fprintf(&b, "  - {name: %s, location: [%g, %g], capacity: %d, target_load: %.0f, load: {url: \"http://%s/load\", json: connections}}\n",
+			a.name, a.at.Lat, a.at.Lon, loadCapacity, 100*loadTarget, fmt.Sprintf("127.0.%d.1:%d", i+1, w.http))
 	}
 	fmt.Fprintf(&b, "zones:\n  - name: geo.example.com\n    file: geo.example.com.zone\n    services:\n      - name: www\n        ttl: %d\n"+
 		"        check: {type: http, port: %d, path: /healthz}\n        regions:\n", loadTTL, w.http)
@@ -130,6 +135,27 @@ func (w *loadWorld) sample() loadSample {
 	}
 	s.level, s.users = all/capacity, all/float64(w.users)
 	return s
+}
+
+// distance returns how far users are from their regions on average, and the least that is possible, in km.
+func (w *loadWorld) distance() (km, least float64) {
+	var regions geo.Preference
+	users, room, distances := make([]float64, len(loadAreas)), make([]float64, len(loadAreas)), make([][]float64, len(loadAreas))
+	for i, a := range loadAreas {
+		regions.Sites = append(regions.Sites, geo.Site{Point: a.at})
+		if w.sites[i].server != nil {
+			room[i] = loadTarget * loadCapacity
+		}
+	}
+	for i, a := range loadAreas {
+		distances[i] = regions.Distances(geo.Location{Point: a.at, Known: true})
+		for region, far := range distances[i] {
+			n := float64(w.visits[i][region].Load())
+			users[i] += n
+			km += n * far / float64(w.users)
+		}
+	}
+	return km, testhelp.LeastDistance(distances, users, room)
 }
 
 // passedOn returns the part of its clients that each region passes on, as the first director has it.
