@@ -149,6 +149,8 @@ var inPackets = []byte{messagePing, messageIndirectPing, messageAck, messageSusp
 // errNoKey has the same text as the error of memberlist. The filter reports it, so that memberlist need not try all keys again.
 var errNoKey = errors.New("no installed keys could decrypt the message")
 
+var errOtherLabel = errors.New("another mesh.label")
+
 var errNotOurs = errors.New("not a message that a node of this mesh sends")
 
 // decrypt decrypts a message. It returns nil if no key fits: memberlist then says what is wrong.

@@ -64,7 +64,7 @@ func (s *filtered) load() (io.Reader, error) {
 			return nil, err
 		}
 		if label = slices.Clone(text); string(label) != s.filter.label {
-			return nil, errNotOurs
+			return nil, errOtherLabel
 		}
 		if head, err = readNext(1); err != nil {
 			return nil, err

@@ -78,11 +78,13 @@ func (g *gossipLog) Write(line []byte) (int, error) {
 	if bytes.Contains(text, tcpAlone) {
 		g.countNoUDP()
 	}
+	_, from, _ := bytes.Cut(text, []byte("from="))
 	switch {
 	case g.keys != nil && bytes.Contains(text, []byte(errNoKey.Error())):
-		_, from, _ := bytes.Cut(text, []byte("from="))
-		g.keyLines.Log(slog.LevelWarn, "gossip: another node and this one have different gossip keys, so one of them has an old or wrong mesh.key_file. To see which one, compare own_key with \"nearcast keyring list\" at a director that works. Copy the file from there to the other node, and restart that",
+		g.keyLines.Log(slog.LevelWarn, "gossip: another node and this one have different gossip keys, so one of them has an old or wrong mesh.key_file. To see which one, compare own_key with \"nearcast keyring list\" at a director that works. Copy the file from there to the node with the wrong key, and restart that node",
 			"other", string(from), "own_key", Fingerprint(g.keys.GetPrimaryKey()))
+	case bytes.Contains(text, []byte(errOtherLabel.Error())):
+		g.keyLines.Log(slog.LevelWarn, "gossip: another node and this one have different values of mesh.label. If both are yours, correct the wrong value, and restart its node", "other", string(from))
 	case level < slog.LevelInfo:
 		g.log.Debug("gossip: " + string(text))
 	default:

@@ -106,3 +106,14 @@ func Test_nodes_with_different_gossip_keys_say_so(t *testing.T) {
 		}
 	}
 }
+
+func Test_the_log_names_another_label(t *testing.T) {
+	t.Parallel()
+	file, _ := keyFile(t)
+	first, log := director("d1"), new(testhelp.Log)
+	first.Config.KeyFile, first.Log = file, log.Logger()
+	second := director("d2", begin(t, first, nil))
+	second.Config.KeyFile, second.Config.Label = file, "staging"
+	begin(t, second, nil)
+	log.Wait(t, "different values of mesh.label", 1)
+}

@@ -158,7 +158,7 @@ func (s *Snapshot) failsOpen(svc *zones.Service) bool {
 // openText says which clients get answers although none of their regions is up, and what to do. It is "" if there are no such clients.
 func (s *Snapshot) openText(svc *zones.Service) string {
 	if everyone := allMembers(svc); s.noneUp(svc, everyone) {
-		return "no region is up, so clients get " + s.instead(svc, everyone, svc.LastResort) + "; repair a region, or undrain one" + s.orReturn(svc, everyone)
+		return "no region is up, so clients get " + s.instead(svc, everyone, svc.LastResort) + "; repair a region or the health check, or end a drain" + s.orReturn(svc, everyone)
 	}
 	var parts []string
 	for i, r := range svc.Rules {

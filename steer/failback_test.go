@@ -290,7 +290,7 @@ func TestARegionWaitsAfterItsDrain(t *testing.T) {
 			}
 		}
 		const both = "us-east up drain=1, eu-west down"
-		if s := m.see(t, both); !strings.Contains(strings.Join(s.Status(viewOf(t, set, both))[0].Warnings, "; "), "no region is up, so clients get the region that they had last, although it fails; repair a region, or undrain one") {
+		if s := m.see(t, both); !strings.Contains(strings.Join(s.Status(viewOf(t, set, both))[0].Warnings, "; "), "no region is up, so clients get the region that they had last, although it fails; repair a region or the health check, or end a drain") {
 			t.Errorf("%s: warnings %q", both, s.Status(viewOf(t, set, both))[0].Warnings)
 		}
 	}

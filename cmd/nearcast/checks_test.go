@@ -22,7 +22,7 @@ func TestChecks(t *testing.T) {
 		text  string
 	}{
 		{"check: {type: http2, tls: off, verify: }", []string{"http2"}, 0, "http2 port 80 /"},
-		{"check: {type: https, path: '/health?token=secret', verify: off, headers: [{name: X-Who, value: me}], status: [200], body_regexp: 'o+k', hold_down: 10s}", []string{"https"}, 0, "https port 443 /health"},
+		{"check: {type: https, path: '/health?token=secret', verify: off, headers: [{name: X-Who, value: me}], status: [200], body_regexp: 'o+k', hold_down: 10s}", []string{"https"}, 0, `https port 443 /health with "o+k" in the body`},
 		{"check: {type: exec, command: /usr/lib/nearcast/probe}", []string{"exec"}, 0, "exec /usr/lib/nearcast/probe"},
 		{"checks: [{type: http}, {type: icmp}]", []string{"http", "icmp"}, 0, "http port 80 /, icmp"},
 		{"need: any\n        checks: [{type: http}, {type: icmp}]", []string{"http", "icmp"}, 1, "1 of: http port 80 /, icmp"},

@@ -37,7 +37,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Some or all clients of {{ $labels.service }} have no working region"
-          description: "These users can get errors. Run 'nearcast status' to see what fails, and repair a region."
+          description: "These users can get errors. Run 'nearcast status' to see what fails. Repair a region, or the health check if it is wrong."
           runbook_url: https://github.com/nearcast/nearcast/blob/main/docs/OPERATING.md#nearcastfailopen
 
       - alert: NearcastRegionOut

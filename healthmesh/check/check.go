@@ -42,7 +42,7 @@ type Check struct {
 	Headers []Header `mapstructure:"headers"`
 	// Status codes that count as success, 100 to 599. Only for http, https and http2. Optional, default: 200 to 399.
 	Status []int `mapstructure:"status"`
-	// A text that must be in the first 64 KiB of the body. Only for http, https and http2. Optional.
+	// A text that must be in the first 64 KiB of the body. Upper and lower case matter. Only for http, https and http2. Optional.
 	Body string `mapstructure:"body"`
 	// A regular expression (RE2) that must match the first 64 KiB of the body. Only for http, https and http2. Optional.
 	BodyRegexp string `mapstructure:"body_regexp"`

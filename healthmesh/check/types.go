@@ -124,6 +124,9 @@ func (c Check) Summary() string {
 	if len(c.Command) > 0 {
 		text += " " + c.Command[0]
 	}
+	if body := cmp.Or(c.Body, c.BodyRegexp); body != "" {
+		text += fmt.Sprintf(" with %.40q in the body", body)
+	}
 	return text
 }
 
