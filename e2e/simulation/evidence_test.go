@@ -35,7 +35,7 @@ func (s *simulation) evidenceOf(d *simnode, e *simEndpoint) (ev evidence) {
 			for _, n := range agents {
 				within := overruledWithin + ownWithin
 				if s.hears(d, n) != heard {
-					within += unheardWithin // the agent's last result may still count
+					within += oldestReport(d, n) // the agent's last result may still count
 				}
 				ev.fresh = ev.fresh || time.Since(n.histories[e.addr].since) < within
 			}
@@ -85,13 +85,19 @@ func (s *simulation) said(d, n *simnode, e *simEndpoint, own bool) stateSet {
 	case hears == heard:
 		return history.said(own, 0)
 	}
+	return history.said(own, oldestReport(d, n)) | setOf(health.Unknown)
+}
+
+// oldestReport returns how old a report can be that still counts at a director, which perhaps does not hear the agent. If it is the first report of a process, the
+// director cannot know this age.
+func oldestReport(d, n *simnode) time.Duration {
 	last := unheardWithin
 	for _, o := range []*simnode{d, n} {
 		if time.Since(o.resumed) < unheardWithin { // reports from before the pause arrive now
 			last += o.resumed.Sub(o.pausedAt)
 		}
 	}
-	return history.said(own, last) | setOf(health.Unknown)
+	return last
 }
 
 // vote returns the possible votes of a region on an endpoint of another one. One of its agents checks the endpoint, but
