@@ -114,12 +114,12 @@ type ServiceConfig struct {
 	// after a drain. Optional, default 0s.
 	FailbackAfter *time.Duration `mapstructure:"failback_after"`
 	// The name of another service in this zone that uses the same database. Example: the service api has "together: www". If one of the two fails in a region, both leave this region. They
-	// also return together. Set failback only for www, because it is then in force for both. www must have all regions of api, and must not have the key "together" itself. Only with
+	// also return together. Set failback only in www. The service api uses the same setting. www must have all regions of api, and must not have the key "together" itself. Only with
 	// "steer: failover". Optional.
 	Together string `mapstructure:"together"`
 	// Addresses or a host name that clients get if no region works. Optional: without it, they get answers as if all regions worked.
 	LastResort *LastResortConfig `mapstructure:"last_resort"`
-	// Other regions for some clients. nearcast uses the first rule that matches the client. If none matches, "steer" chooses the region. If a query has no client subnet (ECS),
+	// Rules that choose the regions for certain clients, for example by country or network. nearcast uses the first rule that matches the client. If none matches, "steer" chooses the region. If a query has no client subnet (ECS),
 	// nearcast uses the address of the resolver. Example: [{countries: [DE, AT], regions: [eu-west, eu-central], only: true}]. Optional.
 	Rules []RuleConfig `mapstructure:"rules"`
 	// CheckText says to people what the health checks ask. If it is not "", endpoints count as up only if checks confirm it. Not a key of its own: it

@@ -45,7 +45,7 @@ func newSimulate() *cobra.Command {
 		Short: "Show where the people of the world would be sent",
 		Long: `Show how many percent of the world's people each region would get, and who would move. No director needs to run. The command uses the same code as a
 director. It assumes that all regions work, except those in --down and --drain. DISTANCE is how far people are from the region that they get, on average.
-With --against, the table also has the distance before.
+With --against, the table also shows the old distance.
 
 With --load, you see what a full region does. For example, "--load eu-west=120" means that eu-west would use 120 % of its capacity if it kept all of its clients. The command
 shows the loads after they have settled. It assumes that regions without a number have no load, and that each service has the same number of clients.
