@@ -32,8 +32,7 @@ type RegionConfig struct {
 	// Optional, default: the value of capacity.
 	MaxCapacity *float64 `mapstructure:"max_capacity"`
 	// A percentage of the capacity, 1 to 100. If the load of the region is higher, the region is full. Then it passes on some of its clients. Each of them gets the region that is next for this client, such as the second nearest. When the load falls, the region takes its clients back. This needs the key "load": without it, nearcast does not know the load, and the region keeps its clients. Services with
-	// "steer: failover" also keep all clients, because other regions may not have their data. If the type of the load is cpu or memory, the region passes on clients only if you set target_load. Before a "drain", nearcast checks that the other regions can take the clients
-	// and stay below this percentage. Optional, default 80.
+	// "steer: failover" also keep all clients, because other regions may not have their data. If the type of the load is cpu or memory, the region passes on clients only if you set target_load. Before a "drain", nearcast checks that the other regions can take the clients. Each of them must stay below its own target_load. Optional, default 80.
 	TargetLoad *float64 `mapstructure:"target_load"`
 	// PassesOn: agents read the load of the region, so it can pass on clients. Not a key of its own.
 	PassesOn bool `mapstructure:"-"`
@@ -81,7 +80,7 @@ type ServiceConfig struct {
 	//   - failover: the first region in the list that is up.
 	//   - weighted: all regions. Each gets a part of the clients that matches its capacity. A client network keeps its region. Load balancers call this IP hash.
 	//   - round-robin: all regions in turn. After each TTL, a client network gets the next region. So each region gets the same part of the clients. Its capacity does not matter.
-	//   - least-load: all regions. Those with more free capacity get more clients. Example: if a region gets 100 clients with weighted, it gets about 50 to 200 with least-load. The parts change every five minutes. A region without the key "load" counts as free.
+	//   - least-load: all regions. Those with more free capacity get more clients. Example: a region gets 100 clients with "steer: weighted". With "steer: least-load", it gets about 50 to 200, depending on its free capacity. The parts change every five minutes. A region without the key "load" counts as free.
 	Steer string `mapstructure:"steer"`
 	// A number of km, 0 to 20000. The nearest region shares its clients with regions that are a little farther away. This number is the largest difference. Example with 250: the nearest region
 	// is 500 km away. Then all regions up to 750 km share the clients. Only with
@@ -145,7 +144,7 @@ type RuleConfig struct {
 	// Regions of the service for these clients, the best first. Regions in inner brackets share the clients by their capacity. With "steer: round-robin", they take turns instead, so each gets the same part. Example:
 	// [[ap-south, ap-northeast], us-west]. After these regions, the other regions of the service follow, as "steer" says.
 	Regions [][]string `mapstructure:"regions"`
-	// true: these clients never get another region. If none of the rule's regions works, they get answers as if all of them worked. Optional, default false.
+	// true: these clients never get another region. If none of the rule's regions works, these clients still get the rule's regions, as if these regions worked. Optional, default false.
 	Only bool `mapstructure:"only"`
 	// The answer for these clients if no region of the rule works. You can set this only if the rule has "only: true". Optional.
 	LastResort *LastResortConfig `mapstructure:"last_resort"`

@@ -60,7 +60,7 @@ func loadIn(v *view.View, set *zones.Set, region string) float64 {
 func printLoads(w io.Writer, set *zones.Set, v *view.View, loads map[string]float64) {
 	table(w, "REGION\tLOAD BEFORE\tLOAD AFTER\tPASSES ON", len(set.Regions), func(i int) string {
 		r := set.Regions[i]
-		passed := "nothing: the configuration has no load for this region"
+		passed := "no clients, because regions[].load is not set for this region"
 		if r.PassesOn {
 			passed = steer.PassedOn(v.Regions[r.Name].Overflow)
 		}
