@@ -14,7 +14,8 @@ import (
 const (
 	weightSmooth       = 10 * time.Second // time constant. It is longer than the second in which agents answer a new demand
 	leastWeighed       = 0.02             // with a smaller part of all clients, the load of a region says too little about them
-	lightest, heaviest = 0.5, 3           // bounds of a weight, because the load of a region is its own word
+	lightest, heaviest = 0.5, 3           // bounds of a weight: a load can be in the wrong unit
+	mostApart          = 1.15             // how many times higher or lower than all others one weight can be. So the thief of one region's key cannot choose it
 )
 
 // clientWeights say how much load a client causes, compared with others, by the name of the region that it prefers. A resolver asks once in each TTL, by day and by
@@ -35,7 +36,8 @@ func (w clientWeights) corrected(v *view.View, demands map[string]health.Demand,
 	next, sorted := make(clientWeights, len(demands)), slices.Sorted(maps.Values(measured))
 	for name := range demands {
 		next[name] = w.of(name)
-		if weight := measured[name]; weight > 0 {
+		if weight := measured[name]; weight > 0 && len(sorted) > 2 {
+			weight = min(max(weight, sorted[1]/mostApart), sorted[len(sorted)-2]*mostApart)
 			weight = min(max(weight/sorted[(len(sorted)-1)/2], lightest), heaviest)
 			next[name] -= (weight - next[name]) * math.Expm1(-lasted.Seconds()/weightSmooth.Seconds())
 		}

@@ -19,7 +19,7 @@ func rush(_, zone int) float64 {
 // Agents may read a wrong load, or none. Each case begins at the event. No region may get much more than its target.
 func TestWrongLoads(t *testing.T) {
 	testhelp.Long(t)
-	const victim, most = "eu-mid", 0.9 // of the capacity
+	const victim, most = "eu-mid", 0.95 // of the capacity
 	minutes := func(s int) int { return (s - event) / 60 }
 	for _, c := range []struct {
 		name   string

@@ -37,3 +37,25 @@ func Test_a_thief_takes_no_clients_that_other_regions_have_room_for(t *testing.T
 		})
 	}
 }
+
+// The thief says that the clients of his region cause far more load than they do, or far less. Then the region fails. The others must do as well as after an honest failure.
+func Test_a_thief_gives_his_clients_no_false_weight(t *testing.T) {
+	testhelp.Long(t)
+	const stolen, fails = "ap-south", event + 60
+	for _, factor := range []float64{0.1, 5} {
+		t.Run(fmt.Sprint(factor), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				own := 0.0
+				r := run(t, scenario{use: 0.55, end: fails + 450, down: func(s int) string { return failing(stolen)(s - fails + event) }, lies: func(_ int, v *view.View) {
+					v.Regions[stolen].Expected *= factor
+					for _, r := range v.Regions {
+						own = max(own, r.Overflow.Own())
+					}
+				}})
+				if r.check(t, unlucky); own > 0.05 {
+					t.Errorf("a region passes on %.0f %% of its own clients, although there is room for them", 100*own)
+				}
+			})
+		})
+	}
+}
