@@ -144,7 +144,7 @@ type RuleConfig struct {
 	// Regions of the service for these clients, the best first. Regions in inner brackets share the clients by their capacity. With "steer: round-robin", they take turns instead, so each gets the same part. Example:
 	// [[ap-south, ap-northeast], us-west]. After these regions, the other regions of the service follow, as "steer" says.
 	Regions [][]string `mapstructure:"regions"`
-	// true: these clients never get another region. If none of the rule's regions works, these clients still get the rule's regions, as if these regions worked. Optional, default false.
+	// true: these clients never get another region. If all regions of the rule fail, nearcast still sends these clients there. Optional, default false.
 	Only bool `mapstructure:"only"`
 	// The answer for these clients if no region of the rule works. You can set this only if the rule has "only: true". Optional.
 	LastResort *LastResortConfig `mapstructure:"last_resort"`

@@ -79,7 +79,7 @@ func newGeoAccept() *cobra.Command {
 	c := &client{}
 	cmd := &cobra.Command{
 		Use:   "accept",
-		Short: "Use new geographic data that the director refused, because it sends many people to another region",
+		Short: "Use new geographic data, even if the director refused it for moving too many people to another region",
 		Long: `Make a running director use the databases and overrides on its disk, even if they send many people to another region (see geo.max_moved), or if a
 database has become much smaller. "nearcast status" says who would move. Run this for each director. It also reloads the configuration.`,
 		Example: `  nearcast geo accept -c nearcast.yaml
