@@ -244,7 +244,7 @@ func newReturn() *cobra.Command {
 		Long: `Send clients to a region again after a failure or a drain. Services with "failback: manual" need this, because the database of the region can miss the newest data. First
 make sure that its data is up to date.
 
-Without --service, all services return, so all databases in the region must be up to date. With --service, only the named service and the services that share its database return (see the key "together").
+Without --service, all services return, so all databases in the region must be up to date. With --service, only the named service returns. If other services share its database, they return with it (see the key "together").
 
 If the region is still drained, or fails its health checks, the command gives an error.`,
 		Example: `  nearcast return eu-central --reason "all databases are up to date"
