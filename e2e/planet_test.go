@@ -107,7 +107,8 @@ func newSite(t testing.TB, h *host, addr string) site {
 	return site{{addr: addr, port: 80, listen: h.listen}, {addr: addr, port: 443, listen: encrypted}}
 }
 
-// reportLoad serves a region's load to its agents, until the test ends.
+// reportLoad serves a region's load to its agents, until the test ends. This load does not follow the answers, so the regions have keep_clients.
+// TestFullRegion has a real load.
 func (w *world) reportLoad(region int) error {
 	if w.load == 0 {
 		return nil

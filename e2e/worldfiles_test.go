@@ -20,7 +20,7 @@ mesh:
 regions:
 {{- range .Regions}}
   - {name: {{.Name}}, location: {{.Location}}, capacity: 100, agent_keys: [{{range .Keys}}"{{.}}", {{end}}]
-    {{- if $.Load}}, load: {url: "http://{{.Endpoint}}:8080", json: load, smooth: 1ms}{{end}}}
+    {{- if $.Load}}, keep_clients: true, load: {url: "http://{{.Endpoint}}:8080", json: load, smooth: 1ms}{{end}}}
 {{- end}}
 zones:
   - name: geo.example.com

@@ -161,7 +161,7 @@ func (t *trial) reportOverload(j uint16, people float64, report reporter) {
 	}
 	region := t.regionName(j)
 	remedy := "give " + region + " more capacity, or let other regions share its clients (band_km, or a rule with several regions in one group: [[a, b], c])"
-	if !t.regions[t.svc.Members[j].Region].PassesOn && passesOn(t.svc) {
+	if r := &t.regions[t.svc.Members[j].Region]; !r.ReadsLoad && !r.PassesOn && passesOn(t.svc) {
 		remedy = "give " + region + " more capacity, or set regions[].load, so that it passes on clients when it is full"
 	}
 	report(people, Problem{Kind: overloaded, subject: region, Text: region + " gets more than its capacity, although another region has room", Remedy: remedy})

@@ -78,6 +78,9 @@ type Region struct {
 	// passes some of its clients on: see target_load and docs/STEERING.md. Each agent must read the load of the whole region: directors use the median of the agents, not
 	// the sum. Optional: without this key, the region reports no load.
 	Load load.Config `mapstructure:"load"`
+	// If true, the region keeps its clients even if it is full. Use it if the load does not depend on the answers of nearcast. The load still decides if
+	// there is room for a drain. Optional, default false.
+	KeepClients bool `mapstructure:"keep_clients"`
 	// The servers behind the region's endpoints. Agents check them, and add up the capacities of the healthy ones.
 	// Directors then use this sum as the capacity of the region. Optional: without it, they use the configured capacity of
 	// the region.
@@ -100,7 +103,7 @@ func (r Region) maxCapacity() float64 {
 func (r Region) forZones() zones.RegionConfig {
 	c := r.RegionConfig
 	c.ReadsLoad = r.Load.Type != ""
-	c.PassesOn = r.Load.GrowsWithClients() || c.ReadsLoad && r.TargetLoad != nil
+	c.PassesOn = !r.KeepClients && (r.Load.GrowsWithClients() || c.ReadsLoad && r.TargetLoad != nil)
 	return c
 }
 

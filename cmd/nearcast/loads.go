@@ -63,6 +63,8 @@ func printLoads(w io.Writer, set *zones.Set, v *view.View, loads map[string]floa
 		passed := "no clients, because regions[].load is not set for this region"
 		if r.PassesOn {
 			passed = steer.PassedOn(v.Regions[r.Name].Overflow)
+		} else if r.ReadsLoad {
+			passed = "no clients: see regions[].keep_clients and regions[].target_load"
 		}
 		return fmt.Sprintf("%s\t%.0f %%\t%.0f %%\t%s", r.Name, 100*loads[r.Name], 100*loadIn(v, set, r.Name), passed)
 	})
