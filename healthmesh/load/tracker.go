@@ -242,7 +242,7 @@ func (l *Tracker) AddTo(s *health.Status) {
 		}
 		s.Load, s.HasLoad, s.LoadStale, s.LoadRead = l.value, true, l.state == stale, l.at
 	}
-	if l.overflow.Decided() {
+	if l.overflow.Decided() || l.known() && l.follow.Target == 0 { // directors must also learn that a region keeps its clients again
 		s.Overflow, s.Expected = l.overflow.Decision().Encode(), l.expected
 	}
 }

@@ -198,3 +198,13 @@ func TestTheSavedDecision(t *testing.T) {
 		}
 	}
 }
+
+// Directors keep the last decision of a region until they get another one. So a region that now keeps its clients must say so.
+func TestARegionThatKeepsItsClientsSaysSo(t *testing.T) {
+	l := Tracker{capacity: 100, log: slog.New(slog.DiscardHandler)}
+	l.Update(reading{load: 120, at: time.Now()})
+	var s health.Status
+	if l.AddTo(&s); s.Overflow != health.Overflow(0).Encode() {
+		t.Errorf("the agent reports the overflow %d, want that it passes on nothing", s.Overflow)
+	}
+}

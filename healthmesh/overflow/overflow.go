@@ -18,6 +18,7 @@ const (
 	smooth      = 5 * time.Second  // time constant for the load of a client
 	stages      = 4                // of the model: more of them make the delay sharper
 	few         = 0.005            // a region with a smaller part of all clients does not know their load well. So the average client of all regions counts, too
+	busy        = 0.25             // part of the capacity. Below it, much of the load may not come from clients, such as that of health checks
 	heaviest    = 5                // clients of one region can cause so many times the load of an average client
 	forgets     = 10 * time.Minute // how long the model works without a measured load. The region then needs the same time to take back all of its own clients
 )
@@ -39,6 +40,7 @@ type Controller struct {
 	late         delayed // the same if they wait for the TTL, and their connections last long
 	perPart      float64 // the load if the region had all clients; 0: not known
 	share, moved float64 // of the last demand
+	wasBusy      bool    // when the region had clients last
 	begun        bool
 
 	decision   health.Overflow
@@ -142,10 +144,13 @@ func (c *Controller) Update(r Region, lasted time.Duration) (changed bool) {
 // estimate corrects the load of a client. The region now has between least and most of all clients, because nobody knows how fast they follow the answers. So the estimate
 // changes only if no number between these two explains the load.
 func (c *Controller) estimate(r *Region, least, most float64, lasted time.Duration) {
-	if d := &r.Demand; d.Share+d.Own+d.Guests == 0 {
-		c.perPart = d.Total // the region is out of the answers, so its load says nothing about clients. It expects average ones
+	if d := &r.Demand; d.Share+d.Own+d.Guests == 0 { // the region is out of the answers, so its load says nothing about clients
+		if !c.wasBusy {
+			c.perPart = d.Total // it expects average ones
+		}
 		return
 	}
+	c.wasBusy = r.Load >= busy*r.Capacity
 	perPart := func(share float64) float64 { return (r.Load + max(few-share, 0)*r.Demand.Total) / max(share, few) }
 	low, high := perPart(most), perPart(least)
 	if c.perPart == 0 {

@@ -163,3 +163,20 @@ func TestARegionThatReturnsIsNotFull(t *testing.T) {
 		}
 	}
 }
+
+// A full region is drained for a minute. When it returns, it still knows that it has no room for all of its clients.
+func TestAFullRegionReturnsFull(t *testing.T) {
+	var c Controller
+	all := health.Movable{Own: 0.6}
+	r := Region{Load: 80, Capacity: 100, Target: 0.8, TTL: 30 * time.Second, Demand: health.Demand{Share: 0.4, Movable: all, Passed: health.AllGuests + 1./3, Total: 100}}
+	c.Update(r, time.Second)
+	r.Load, r.Demand = 0, health.Demand{Moved: -0.4, Total: 100}
+	for range 60 {
+		c.Update(r, time.Second)
+	}
+	r.Demand = health.Demand{Share: 0.6, Moved: 0.2, Movable: all, Total: 100}
+	r.Load = 20
+	if c.Update(r, time.Second); math.Abs(c.Decision().Own()-1./3) > 0.05 {
+		t.Errorf("it passes on %.2f of its clients, want a third", c.Decision().Own())
+	}
+}
