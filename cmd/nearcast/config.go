@@ -102,7 +102,7 @@ func (r Region) maxCapacity() float64 {
 // forZones returns what zones has to know of the region.
 func (r Region) forZones() zones.RegionConfig {
 	c := r.RegionConfig
-	c.ReadsLoad = r.Load.Type != ""
+	c.ReadsLoad = r.Load.WithDefaults().Type != ""
 	c.PassesOn = !r.KeepClients && (r.Load.GrowsWithClients() || c.ReadsLoad && r.TargetLoad != nil)
 	return c
 }
