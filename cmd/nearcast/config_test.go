@@ -86,7 +86,7 @@ func TestProblems(t *testing.T) {
 		want   []string
 	}{
 		"unknown keys": {with("location:", "lokation:") + "geos: 1\n", []string{
-			`:3: regions[0].lokation: unknown key; accepted: agent_keys, backends, bias_km, capacity, load, location, max_capacity, name`, `:3: regions[0].location: missing; accepted: [latitude`, `:14: geos: unknown key; accepted: `}},
+			`:3: regions[0].lokation: unknown key; accepted: agent_keys, backends, bias_km, capacity, keep_clients, load, location, max_capacity, name`, `:3: regions[0].location: missing; accepted: [latitude`, `:14: geos: unknown key; accepted: `}},
 		"a key twice":        {with("check:", "ttl: 5\n        ttl: 6\n        check:"), []string{`:11: zones[0].services[0].ttl: a second time; accepted: each key once; the first one is in line 10`}},
 		"twice elsewhere":    {"x: {a: 1, a: 2}\n", []string{`nearcast.yaml: line 1: a key for the second time; the first one is in line 1`}},
 		"wrong types":        {with("300", "much") + "mesh: {beat: 5, listen: true}\n", []string{`:14: mesh.beat: 5; accepted: a duration`, `:14: mesh.listen: true; accepted: text`, `:3: regions[0].capacity: much; accepted: a number`}},

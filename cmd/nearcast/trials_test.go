@@ -126,7 +126,7 @@ func TestTrialsWithLoads(t *testing.T) {
 		{[]string{"test", in("wrong.yaml"), "-c", path}, `load: "eu" is not one of the regions us-east, eu-west`},
 		{[]string{"test", in("twice.yaml"), "-c", path}, "line 1: a key for the second time"},
 		{[]string{"simulate", "-c", path, "--load", "eu-west=160"}, "eu-west  160 %        80 %"},
-		{[]string{"simulate", "-c", in("without.yaml"), "--load", "eu-west=160"}, "eu-west  160 %        160 %       nothing"},
+		{[]string{"simulate", "-c", in("without.yaml"), "--load", "eu-west=160"}, "eu-west  160 %        160 %       no clients"},
 		{[]string{"simulate", "-c", path, "--load", "eu-west=160", "--json"}, `"load": 0.8`},
 		{[]string{"simulate", "-c", path, "--load", "eu-west=much"}, "a number is needed"},
 		{[]string{"simulate", "-c", path, "--load", "eu-west=-1"}, "0 to 1000 percent"},
