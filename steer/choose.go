@@ -32,7 +32,7 @@ func (c priorityGroups) nearest() []uint16 { return c.members[:c.ends[0]] }
 // areGuests tells if the clients are guests of the member at a position in members.
 func (c priorityGroups) areGuests(at int) bool { return c.displaced || at >= c.ends[0] }
 
-// preferred returns the members for which the clients of a ranking are own clients: the first group, whatever its state is. For all other members, they are guests.
+// preferred returns the first group of a ranking, also if it is down. The clients are own clients of these members, and guests of all others.
 func preferred(r geo.Ranking) []uint16 { return r.Order[:r.Reach[0]+1] }
 
 // tierOf returns the best state in which the given members can answer: Up, else Unknown, or else Waiting. If no member has one of these states,

@@ -127,8 +127,13 @@ func startOf(svc *zones.Service, region string, v *view.View) float64 {
 //
 //	admit = (1 - drained) x (1 - shed) x (1 - overflow) x started
 //
-// drained is the progress of a drain, shed is the share of a shed order, overflow is the part of its guests or own clients that a full region passes on, and started is the progress of
-// a slow_start, all 0 to 1. If a member of the service is Kept, overflow and started have no effect, because its clients get errors.
+// All four are 0 to 1:
+//   - drained is the progress of a drain.
+//   - shed is the share of a shed order.
+//   - overflow is the part of its guests or own clients that a full region passes on.
+//   - started is the progress of a slow_start.
+//
+// If a member of the service is Kept, overflow and started have no effect, because its clients get errors.
 //
 // Three rules then look at several members. Services with one database leave a region together (leaveTogether). An order that would leave fewer than min_active has no effect (effectiveOrders). And a member
 // may have to stay in the answers against the evidence (guard).

@@ -103,7 +103,7 @@ func (w *workload) markFull(full []bool, loads []float64) (more bool) {
 	return more
 }
 
-// passOn lets the marked regions pass on clients. To save time, it looks only at their clients, and at those of lost regions. It also returns where the cohorts of each
+// passOn lets the marked regions pass on clients. To save time, it looks only at the clients of marked and lost regions. It also returns where the cohorts of each
 // service end.
 func (w *workload) passOn(l *loss, full []bool) (b *balance, ends []int) {
 	b = newBalance(w.regions)

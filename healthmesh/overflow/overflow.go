@@ -18,7 +18,7 @@ const (
 	smooth      = 5 * time.Second  // time constant for the load of a client
 	stages      = 4                // of the model: more of them make the delay sharper
 	few         = 0.005            // a region with a smaller part of all clients does not know their load well. So the average client of all regions counts, too
-	busy        = 0.25             // part of the capacity. Below it, much of the load may not come from clients, such as that of health checks
+	busy        = 0.25             // part of the capacity. Below it, health checks and other work can cause much of the load
 	heaviest    = 5                // clients of one region can cause so many times the load of an average client
 	forgets     = 10 * time.Minute // how long the model works without a measured load. The region then needs the same time to take back all of its own clients
 )
