@@ -225,7 +225,14 @@ func countVotes(byRegion map[string][]*KnownAgent, plan *Plan, lease time.Durati
 			all = p.isolated[i]
 		}
 		p.several[i] = plan.couldVote(lately, t.Region) > 2
-		if len(all) == 1 && (all[0].e.State.Fails() || t.addr.IsPrivate()) && p.several[i] {
+		if len(all) != 1 || !p.several[i] {
+			continue
+		}
+		switch fails, withIsolated := all[0].e.State.Fails(), all.withRegionsOf(p.isolated[i]); {
+		case fails && len(withIsolated) > 1:
+			// Agents that may be cut off find the same. Together, the votes count as much as theirs.
+			p.others[i], p.isolated[i] = nil, withIsolated
+		case fails || t.addr.IsPrivate():
 			// One region alone takes nothing out. The others cannot reach the endpoint, or do not know it yet, or their agents restart.
 			p.others[i], p.isolated[i], p.awaited[i] = nil, nil, plan.couldVote(heard, t.Region) <= 2
 		}

@@ -94,3 +94,13 @@ func Test_one_witness_cannot_invent_how_full_all_were(t *testing.T) {
 		t.Errorf("b is %v, busy %d: %s", found.State, found.LoadAtFailure, found.Reason)
 	}
 }
+
+// Two regions get no connection to a silent one. Only one of them can prove that its own network works. This must not count less than if neither could.
+func Test_one_sure_vote_does_not_cancel_the_votes_of_isolated_agents(t *testing.T) {
+	w := newWorld(t, "a b c d")
+	const allUp = "a=up b=up c=up d=up"
+	w.take(
+		step{8, "a: " + allUp + ", b: " + allUp + ", c: " + allUp + ", d: " + allUp, allUp},
+		step{6, "b: a=unreachable b=up c=up d=up, c: a=unreachable b=unreachable c=up d=unreachable, d: d=up", "a=unreachable b=up c=up d=up, silent: a"},
+	)
+}
