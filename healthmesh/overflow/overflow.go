@@ -117,7 +117,7 @@ type Region struct {
 func (c *Controller) Update(r Region, lasted time.Duration) (changed bool) {
 	if c.unread += lasted; !r.Unread {
 		c.unread = 0
-	} else if !c.begun || c.unread >= forgets {
+	} else if c.perPart == 0 || c.unread >= forgets {
 		return c.Forget(lasted)
 	}
 	d := &r.Demand
@@ -162,7 +162,10 @@ func (c *Controller) estimate(r *Region, least, most float64, lasted time.Durati
 
 // decide returns the next decision. arrived is the part of all clients whose load the agents have certainly seen. The other variables are parts of all clients, too.
 func (c *Controller) decide(r *Region, arrived float64, lasted time.Duration) health.Overflow {
-	if c.perPart == 0 {
+	switch {
+	case c.perPart == 0 && r.Unread:
+		return c.decision
+	case c.perPart == 0: // the region has no load
 		return 0
 	}
 	d := &r.Demand

@@ -180,3 +180,18 @@ func TestAFullRegionReturnsFull(t *testing.T) {
 		t.Errorf("it passes on %.2f of its clients, want a third", c.Decision().Own())
 	}
 }
+
+// Directors are silent for a moment, and then the load cannot be read. The region knows nothing new, so it must not take all of its clients back at once.
+func TestWithoutAnEstimateTheRegionTakesItsClientsBackSlowly(t *testing.T) {
+	var c Controller
+	r := Region{Load: 80, Capacity: 100, Target: 0.8, Demand: health.Demand{Share: 0.2, Movable: health.Movable{Own: 0.4}, Passed: health.AllGuests + 0.5, Total: 400}}
+	c.Update(r, time.Second)
+	c.Forget(time.Second)
+	r.Unread = true
+	for range 60 {
+		c.Update(r, time.Second)
+	}
+	if own := c.Decision().Own(); own < 0.35 || own > 0.45 {
+		t.Errorf("after a minute, it passes on %.0f %% of its own clients, want about 40 %%", 100*own)
+	}
+}
