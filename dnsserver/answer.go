@@ -69,7 +69,7 @@ func fast(out, q []byte, source netip.Addr, t Transport, b *BatchContext, meter 
 	v.admit(b, source, t)
 	var r result
 	r.resolve(b, v.name(), &v, source)
-	if r.renamed || r.hinted() || t != UDP && r.reach(&v) > zones.MaxPointer || r.zone != nil && r.zone.Catalog || r.alias && r.follows(b.Snapshot) {
+	if r.renamed || r.hinted() || t.isStream() && r.reach(&v) > zones.MaxPointer || r.zone != nil && r.zone.Catalog || r.alias && r.follows(b.Snapshot) {
 		return nil, false
 	}
 	switch b.limit(t, &v, source, classOf(r.rcode, r.answers > 0, r.aa)) {

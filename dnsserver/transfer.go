@@ -106,7 +106,7 @@ func (req *request) transfer() *zones.Zone {
 	case m.Kind != zones.Exact || len(zone.Wire) != req.v.nameLen:
 		req.reply.Rcode, req.ede = dns.RcodeNotAuth, notAuth // RFC 5936, section 2.2.1
 		return zone
-	case !req.batch.Settings.transfers[zone.Name].allows(req), req.v.qtype == dns.TypeAXFR && req.transport == UDP:
+	case !req.batch.Settings.transfers[zone.Name].allows(req), req.v.qtype == dns.TypeAXFR && !req.transport.isStream():
 		req.refuse(notForIt)
 		return zone
 	case req.v.qtype == dns.TypeIXFR && req.serial == nil:
@@ -117,7 +117,7 @@ func (req *request) transfer() *zones.Zone {
 	soa := zone.Records[:1]
 	current := req.v.qtype == dns.TypeIXFR && !newer(zone.Serial(), req.serial.Serial)
 	switch {
-	case current || req.transport == UDP: // RFC 1995, section 2; over UDP, the client then tries TCP
+	case current || !req.transport.isStream(): // RFC 1995, section 2; over UDP, the client then tries TCP
 		req.reply.Answer = append(req.reply.Answer, soa...)
 	case req.v.qtype == dns.TypeIXFR:
 		if req.parts = req.batch.Journals[zone.Name].since(req.serial.Serial, zone); req.parts == nil {
