@@ -32,7 +32,7 @@ func (l *loader) groupServices(zone int, d *draft, configs []ServiceConfig, all 
 			l.report(key, c.Together, fmt.Sprintf("a service without together. Write %s here, too", configs[at].Together))
 		case c.Failback != "" || c.FailbackAfter != nil:
 			l.report(key, c.Together, fmt.Sprintf("together without failback and failback_after, because those of %s count for both", c.Together))
-		case s.Policy != Failover || all[at] != nil && all[at].Policy != Failover:
+		case !s.Policy.hasStandbys() || all[at] != nil && !all[at].Policy.hasStandbys():
 			l.report(key, c.Together, "together only if both services have steer failover")
 		case all[at] != nil:
 			if lacks := regionsWithout(configs[at].Regions, c.Regions); lacks != "" {

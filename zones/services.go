@@ -204,7 +204,7 @@ func (l *loader) service(key string, c *ServiceConfig) *Service {
 	} else if c.Steer != "" {
 		l.report(key+".steer", c.Steer, "one of "+strings.Join(policyNames[:], ", "))
 	}
-	if s.Manual = c.Failback == "manual"; s.Manual && s.Policy != Failover {
+	if s.Manual = c.Failback == "manual"; s.Manual && !s.Policy.hasStandbys() {
 		l.report(key+".failback", c.Failback, "auto, or manual if steer is failover")
 	} else if c.Failback != "" && c.Failback != "auto" && !s.Manual {
 		l.report(key+".failback", c.Failback, "auto or manual")
@@ -218,7 +218,7 @@ func (l *loader) service(key string, c *ServiceConfig) *Service {
 	if b := c.BandKM; b != nil {
 		if s.BandKM = *b; !(*b >= 0 && *b <= maxBandKM) {
 			l.report(key+".band_km", *b, fmt.Sprintf("0 to %d", maxBandKM))
-		} else if s.Policy != Nearest {
+		} else if !s.Policy.hasBand() {
 			l.report(key+".band_km", *b, "band_km with steer nearest only")
 		}
 	}

@@ -38,7 +38,7 @@ func (l *loader) records(d *draft) []dns.RR {
 // all regions. With policy failover, or with host names instead of addresses, only the first region counts.
 func (s *Service) Unsteered() (rrs []dns.RR) {
 	members := s.Members
-	if s.CNAME || s.Policy == Failover {
+	if s.CNAME || s.Policy.hasStandbys() {
 		members = members[:1]
 	}
 	for _, m := range members {

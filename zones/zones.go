@@ -65,6 +65,12 @@ var policyNames = [...]string{Nearest: "nearest", Failover: "failover", Weighted
 
 func (p Policy) String() string { return policyNames[p] }
 
+// hasStandbys says whether the first region serves all clients, and the others only replace it. Only such a policy allows failback manual and together.
+func (p Policy) hasStandbys() bool { return p == Failover }
+
+// hasBand says whether the policy ranks regions by distance, so that band_km has a meaning.
+func (p Policy) hasBand() bool { return p == Nearest }
+
 // A Service is a steered name.
 type Service struct {
 	Index     int

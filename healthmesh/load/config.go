@@ -82,7 +82,7 @@ const (
 type sourceType struct {
 	name string
 	keys []string // the keys that it reads, except url
-	urls []string // the schemes of its URL; none: it reads the agent's host
+	urls []string // the schemes of its URL; none: it reads the agent's host, and this load moves no clients by default
 	open opener
 }
 
@@ -145,8 +145,8 @@ func (c Config) WithDefaults() Config {
 
 // GrowsWithClients says whether the load is a good measure for the number of clients. The load of a host is not, because backups and other work change it.
 func (c Config) GrowsWithClients() bool {
-	t := c.WithDefaults().Type
-	return t != "" && t != typeCPU && t != typeMemory
+	t := sourceTypeOf(c.WithDefaults().Type)
+	return t != nil && t.urls != nil
 }
 
 // Validate reports what is wrong with the load source at key and returns it with its defaults filled in.
