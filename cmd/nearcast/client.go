@@ -60,7 +60,7 @@ func (c *client) target() (addr, token string, err error) {
 		return addr, token, nil
 	}
 	tokens, err := readTokens(c.tokenFile)
-	if err == nil && len(tokens) > 1 {
+	if err == nil && len(tokens) != 1 {
 		err = fmt.Errorf("%s has %d tokens. Use a file with only yours", c.tokenFile, len(tokens))
 	}
 	if err != nil {

@@ -32,7 +32,7 @@ type Config struct {
 	// A file with tokens for the API. Agents do not read it. Clients on other hosts need a token to give orders. The file
 	// has a line for each token, at most 100: "NAME ROLE TOKEN". The role is read or operate. For each order, "nearcast status" and the log show the
 	// name of the token. The token has 16 to 256 bytes without spaces; "openssl rand -hex 16" makes one. A line can also have only a
-	// token. Then the name is "admin", and the role is operate.
+	// token. Then the name is "admin", and the role is operate. A line that begins with "#" is a comment.
 	//
 	// If any token has the role read, clients on other hosts need a token for everything, also for metrics. Only /healthz,
 	// /readyz and the description of the API stay open. If no token has the role read, everybody who reaches the address can read. Clients on the director's host never need

@@ -71,7 +71,11 @@ func (s source) load(prev *loaded) (*loaded, error) {
 	began := time.Now()
 	d, c, err := parseConfig(s.path)
 	if err != nil {
-		return nil, refusal{errors.Join(err, explainDenied([]string{s.path}, nil)), readSince(began, s.path)}
+		files := []string{s.path}
+		if prev != nil && prev.AdminTokenFile != "" {
+			files = append(files, prev.AdminTokenFile) // see reloadTokens
+		}
+		return nil, refusal{errors.Join(err, explainDenied(files, nil)), readSince(began, files...)}
 	}
 	dir, err := filepath.Abs(filepath.Dir(s.path))
 	if err != nil {

@@ -57,6 +57,7 @@ func (d *director) reload(ctx context.Context, by admin.Caller, acceptGeo bool) 
 		}
 	}
 	if err != nil {
+		d.reloadTokens()
 		d.reloads.WithLabelValues("refused").Inc()
 		d.refused.Store(new(why + err.Error()))
 		auditReload(d.log, by, "", err)
@@ -76,6 +77,21 @@ func (d *director) reload(ctx context.Context, by admin.Caller, acceptGeo bool) 
 	next.logWarnings(d.log)
 	auditReload(d.log, by, fmt.Sprintf("%d zones, %d services, snapshot %d%s%s", len(next.Set.Zones), len(next.Set.Services), d.keeper.Snapshot().Generation, removed, accepted), nil)
 	return nil
+}
+
+// reloadTokens uses the tokens on disk, although the configuration was refused. An error in another file must not keep a stolen token valid.
+func (d *director) reloadTokens() {
+	if d.loaded.AdminTokenFile == "" {
+		return
+	}
+	tokens, err := readTokens(d.loaded.AdminTokenFile)
+	switch {
+	case err != nil:
+		d.log.Warn("the file with the tokens cannot be used, so the old tokens are still valid: correct the file", "file", d.loaded.AdminTokenFile)
+	case !slices.Equal(tokens, *d.tokens.Load()):
+		d.tokens.Store(&tokens)
+		d.log.Info("the new tokens are in use, although the rest of the configuration is refused", "file", d.loaded.AdminTokenFile)
+	}
 }
 
 // removedNames says in words which regions, zones and services a new configuration no longer has, "" if it has all.

@@ -78,9 +78,10 @@ func (s *Server) order(w http.ResponseWriter, r *http.Request) {
 	err := decode(r, &q, "an order")
 	if err == nil {
 		if q.Owner != "" { // nobody proved this name
-			by.Who = q.Owner + " (" + by.Who + ")"
+			q.Owner, by.Who = q.Owner+" ("+by.Who+")", fmt.Sprintf("%.*s (%s)", maxLogged/2, q.Owner, by.Who)
+		} else {
+			q.Owner = by.Who
 		}
-		q.Owner = by.Who
 		told, err = s.give(context.WithoutCancel(r.Context()), q) // also if the client has gone, the log must have the real effect
 	}
 	if err == nil && told.Begin != nil {

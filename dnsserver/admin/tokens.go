@@ -1,7 +1,6 @@
 package admin
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -41,17 +40,17 @@ const (
 )
 
 // ParseTokens reads the lines of a file with tokens. A line with only a token has the name "admin" and the role Operate.
-// Errors never quote the text, because it may be a token.
+// A line that begins with "#" is a comment. Errors never quote the text, because it may be a token.
 func ParseTokens(text string) ([]Token, error) {
 	var all []Token
 	for i, line := range strings.Split(text, "\n") {
 		t := Token{Name: soleName, Role: Operate}
-		switch f := strings.Fields(line); len(f) {
-		case 0:
+		switch f := strings.Fields(line); {
+		case len(f) == 0, strings.HasPrefix(f[0], "#"):
 			continue
-		case 1:
+		case len(f) == 1:
 			t.Secret = f[0]
-		case 3:
+		case len(f) == 3:
 			t.Name, t.Role, t.Secret = f[0], Role(f[1]), f[2]
 		default:
 			return nil, fmt.Errorf("line %d has %d words", i+1, len(f))
@@ -69,9 +68,6 @@ func ParseTokens(text string) ([]Token, error) {
 			return nil, fmt.Errorf("more than %d tokens", maxTokens)
 		}
 		all = append(all, t)
-	}
-	if all == nil {
-		return nil, errors.New("no token")
 	}
 	return all, nil
 }

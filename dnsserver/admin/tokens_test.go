@@ -103,13 +103,14 @@ func TestParseTokens(t *testing.T) {
 		a + "\n": "[{admin operate " + a + "}]",
 		"ann operate " + a + "\n\n  prometheus\tread  " + b: "[{ann operate " + a + "} {prometheus read " + b + "}]",
 		a + "\nprometheus read " + b:                        "[{admin operate " + a + "} {prometheus read " + b + "}]",
-		"":                                                  "no token",
-		"\nshort":                                           "line 2: a token of 5 bytes",
-		strings.Repeat("x", 257):                            "line 1: a token of 257 bytes",
-		"ann " + a:                                          "line 1 has 2 words",
-		"ann " + a + " operate":                             "line 1: the second word is neither read nor operate",
-		"ann read " + a + "\nann operate " + a:              "line 2: another line has the same token",
-		"änn read " + a:                                     "line 1: the name is not 1 to 64 printable ASCII characters",
+		"":                                                  "[]",
+		"####################\n #ann operate " + a: "[]",
+		"\nshort":                              "line 2: a token of 5 bytes",
+		strings.Repeat("x", 257):               "line 1: a token of 257 bytes",
+		"ann " + a:                             "line 1 has 2 words",
+		"ann " + a + " operate":                "line 1: the second word is neither read nor operate",
+		"ann read " + a + "\nann operate " + a: "line 2: another line has the same token",
+		"änn read " + a:                        "line 1: the name is not 1 to 64 printable ASCII characters",
 	} {
 		got, err := ParseTokens(text)
 		if err != nil && err.Error() != want || err == nil && fmt.Sprint(got) != want {
