@@ -50,12 +50,12 @@ func (c *eventLoop) logDifferences(old, now *view.View) {
 	}
 	for _, d := range now.Differences {
 		if !slices.Equal(find(old, d.Node), d.Parts) {
-			c.logs.members.Log(slog.LevelWarn, "another node has another configuration: give all nodes the same one, and reload them", "member", d.Node, "different", strings.Join(d.Parts, ", "), "since", c.o.Wall().Add(-time.Since(d.Since)).Round(time.Second))
+			c.logOf(d.Node).Log(slog.LevelWarn, "another node has another configuration: give all nodes the same one, and reload them", "member", d.Node, "different", strings.Join(d.Parts, ", "), "since", c.o.Wall().Add(-time.Since(d.Since)).Round(time.Second))
 		}
 	}
 	for _, d := range old.Differences {
 		if find(now, d.Node) == nil {
-			c.logs.members.Log(slog.LevelInfo, "the node has the same configuration again, or left", "member", d.Node)
+			c.logOf(d.Node).Log(slog.LevelInfo, "the node has the same configuration again, or left", "member", d.Node)
 		}
 	}
 }
@@ -68,7 +68,7 @@ func (c *eventLoop) logSharedKeys(old, now *view.View) {
 	known := old.SharedKeys()
 	for _, names := range now.SharedKeys() {
 		if !slices.ContainsFunc(known, func(k []string) bool { return slices.Equal(k, names) }) {
-			c.logs.members.Log(slog.LevelWarn, `nodes have the same private key (mesh.identity): give each node a key of its own, made by "nearcast keygen agent"`, "members", named(names))
+			c.logOf(names[0]).Log(slog.LevelWarn, `nodes have the same private key (mesh.identity): give each node a key of its own, made by "nearcast keygen agent"`, "members", named(names))
 		}
 	}
 }

@@ -19,7 +19,8 @@ const (
 	maxGossipLines = 20          // a minute: memberlist logs each packet that it cannot send or decrypt
 	maxKeyLines    = 1           // a minute, about messages that no key of this node decrypts
 	maxGossipLine  = 500         // bytes of a line: memberlist quotes what others send
-	maxSilences    = 4           // lines a minute about regions that fall silent, and as many about nodes that come and go: a thief of an agent's key can cause them
+	maxSilences    = 4           // lines a minute about a region that falls silent: a thief of an agent's key can cause them
+	maxMemberLines = 12          // the same about its agents that come and go: enough for a restart of six
 	maxNoUDP       = 5           // members in a row that reply over TCP alone, until UDP is taken for blocked
 	udpWorks       = time.Minute // without such a member, until UDP is taken for open again. Some members can reply, for example on the same host
 )

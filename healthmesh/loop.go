@@ -2,6 +2,7 @@ package healthmesh
 
 import (
 	"context"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -104,8 +105,20 @@ type reports struct {
 
 // limitedLogs are for events that an attacker could cause all the time. Each log drops lines above its rate limit.
 type limitedLogs struct {
-	silences *loglimit.Limiter // regions that fall silent, or report again
-	members  *loglimit.Limiter // nodes that join, leave or are lost, and their configurations
+	silences *loglimit.Group // regions that fall silent, or report again; by region
+	members  *loglimit.Group // nodes that join, leave or are lost, and their configurations; see logOf
+}
+
+// logOf returns the log for lines about a member. Each configured region has its own, and so do the directors. So a restart of all nodes is logged in full.
+func (c *eventLoop) logOf(member string) *loglimit.Limiter {
+	region, _, ofAgent := strings.Cut(member, "/")
+	switch {
+	case !ofAgent:
+		region = ""
+	case !c.plan.Load().OrEmpty().HasRegion(region):
+		region = "/" // no region has this name
+	}
+	return c.logs.members.Of(region)
 }
 
 // pace limits how often the view is updated, and how often other goroutines hear of it.

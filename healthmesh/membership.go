@@ -115,16 +115,16 @@ func (c *eventLoop) noteGone(before []memberlist.Node) {
 		}
 		switch {
 		case !c.gossip.gated: // a mesh without a gossip key does not show how a node went
-			c.logs.members.Log(slog.LevelInfo, "a node is gone from the mesh", "member", name)
+			c.logOf(name).Log(slog.LevelInfo, "a node is gone from the mesh", "member", name)
 		case left:
-			c.logs.members.Log(slog.LevelInfo, "a node left the mesh", "member", name)
+			c.logOf(name).Log(slog.LevelInfo, "a node left the mesh", "member", name)
 		default:
-			c.logs.members.Log(slog.LevelWarn, "a node is gone without leaving the mesh: look if it runs, and if this node can reach it", "member", name)
+			c.logOf(name).Log(slog.LevelWarn, "a node is gone without leaving the mesh: look if it runs, and if this node can reach it", "member", name)
 		}
 	}
 	for name := range is {
 		if !was[name] && name != c.gossip.name {
-			c.logs.members.Log(slog.LevelInfo, "a node joined the mesh", "member", name)
+			c.logOf(name).Log(slog.LevelInfo, "a node joined the mesh", "member", name)
 		}
 	}
 }

@@ -190,7 +190,7 @@ func newEventLoop(o Options, past nodeState) *eventLoop {
 		antiEntropy: newAntiEntropy(o.Config.Beat),
 		requests:    newRequests(),
 		published:   published{changed: make(chan struct{}, 1), settled: make(chan struct{})},
-		logs:        limitedLogs{silences: loglimit.New(o.Log, maxSilences), members: loglimit.New(o.Log, maxSilences)},
+		logs:        limitedLogs{silences: loglimit.NewGroup(o.Log, maxSilences), members: loglimit.NewGroup(o.Log, maxMemberLines)},
 		reports:     reports{table: view.NewTable(o.Config.Lease), states: view.States{Regions: view.RestoreRegions(past.Regions), Start: now}},
 		orders:      orders{Orders: view.RestoreOrders(past.SavedOrders, o.Wall(), now)},
 		own:         ownReports{number: wire.Numbering{Incarnation: past.Incarnation}, born: now, ahead: ahead(past.Incarnation, o.Wall())},

@@ -112,9 +112,9 @@ func (c *eventLoop) logChanges(before, after view.States) {
 		was := before.Regions[name]
 		switch {
 		case r.Silent && (was == nil || !was.Silent):
-			c.logs.silences.Log(slog.LevelWarn, "no agent of the region reports, so only other regions check its endpoints: see if agents run there, and if they reach this director", "region", name, "for", c.o.Config.Lease)
+			c.logs.silences.Of(name).Log(slog.LevelWarn, "no agent of the region reports, so only other regions check its endpoints: see if agents run there, and if they reach this director", "region", name, "for", c.o.Config.Lease)
 		case was != nil && was.Silent && !r.Silent:
-			c.logs.silences.Log(slog.LevelInfo, "agents of the region report again", "region", name, "agents", named(r.Agents))
+			c.logs.silences.Of(name).Log(slog.LevelInfo, "agents of the region report again", "region", name, "agents", named(r.Agents))
 		}
 	}
 	switch {

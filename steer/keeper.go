@@ -26,15 +26,15 @@ type Keeper struct {
 	mesh     Mesh                     // immutable after NewKeeper
 	reloads  chan reload              // from Reload to Run
 	log      *slog.Logger
-	lines    map[string]*loglimit.Limiter // about changes, by region; "" for new snapshots; owned by Run
-	changed  func(Change)                 // called by Run for each change, in order; may be nil
-	departed func(*Departure)             // called by Run; may be nil
-	wait     func(health.Order) bool      // called by Run; may be nil
-	waits    map[waitKey]int              // the failures with an order to wait, and how many Run gave for each; owned by Run
-	view     *view.View                   // the view of the current snapshot; owned by Run
-	lag      *stopwatch                   // owned by Run
-	rested   time.Time                    // when Run has rested enough after its builds; owned by Run
-	merging  chan merged                  // what Run merges beside its other work; nil if nothing; owned by Run
+	lines    *loglimit.Group         // about changes, by region; "" for new snapshots; owned by Run
+	changed  func(Change)            // called by Run for each change, in order; may be nil
+	departed func(*Departure)        // called by Run; may be nil
+	wait     func(health.Order) bool // called by Run; may be nil
+	waits    map[waitKey]int         // the failures with an order to wait, and how many Run gave for each; owned by Run
+	view     *view.View              // the view of the current snapshot; owned by Run
+	lag      *stopwatch              // owned by Run
+	rested   time.Time               // when Run has rested enough after its builds; owned by Run
+	merging  chan merged             // what Run merges beside its other work; nil if nothing; owned by Run
 }
 
 // A merged is a snapshot of Run, and the result of its Merge.
@@ -57,7 +57,7 @@ const maxChanges = 60
 
 // NewKeeper builds the first snapshot, so that even the first query gets an answer.
 func NewKeeper(s *Rankings, m Mesh, log *slog.Logger) *Keeper {
-	k := &Keeper{mesh: m, reloads: make(chan reload), log: log, lines: map[string]*loglimit.Limiter{}, view: m.View(), waits: map[waitKey]int{}}
+	k := &Keeper{mesh: m, reloads: make(chan reload), log: log, lines: loglimit.NewGroup(log, maxChanges), view: m.View(), waits: map[waitKey]int{}}
 	k.lag = newStopwatch(k.tellDeparture)
 	first := Build(Input{Generation: 1, Rankings: s, View: k.view})
 	first.answerTimes = newAnswerTimes(s.Set, time.Now())
@@ -202,7 +202,7 @@ func (k *Keeper) rebuild(s *Rankings, cause string) {
 	k.logChanges(changes)
 	told := []any{"number", after.Generation, "cause", cause}
 	if s != before.Rankings {
-		k.linesOf("").Log(slog.LevelInfo, "new snapshot", told...)
+		k.lines.Of("").Log(slog.LevelInfo, "new snapshot", told...)
 	} else {
 		k.log.Debug("new snapshot", told...)
 	}
@@ -221,22 +221,15 @@ func (k *Keeper) logChanges(changes []Change) {
 			level = slog.LevelWarn
 		}
 		if c.Region == "" {
-			k.linesOf("").Log(level, c.String())
+			k.lines.Of("").Log(level, c.String())
 			continue
 		}
 		fields := []any{"region", c.Region}
 		if c.Endpoint != "" {
 			fields = append(fields, "endpoint", c.Endpoint)
 		}
-		k.linesOf(c.Region).Log(level, c.event(), append(fields, "state", c.To, "before", c.From, "services", strings.Join(c.Services, ", "), "cause", c.Cause)...)
+		k.lines.Of(c.Region).Log(level, c.event(), append(fields, "state", c.To, "before", c.From, "services", strings.Join(c.Services, ", "), "cause", c.Cause)...)
 	}
-}
-
-func (k *Keeper) linesOf(region string) *loglimit.Limiter {
-	if k.lines[region] == nil {
-		k.lines[region] = loglimit.New(k.log, maxChanges)
-	}
-	return k.lines[region]
 }
 
 func (k *Keeper) tellDeparture(d *Departure) {

@@ -45,3 +45,23 @@ func (l *Limiter) end(level slog.Level, first string) {
 	}
 	l.received[level] = 0
 }
+
+// A Group has a Limiter for each key, so that many lines about one key hide none about others. One goroutine owns it, and must bound the number of keys.
+type Group struct {
+	log      *slog.Logger
+	lines    int
+	limiters map[string]*Limiter
+}
+
+// NewGroup returns a Group for so many lines of each key and level a minute.
+func NewGroup(log *slog.Logger, lines int) *Group {
+	return &Group{log: log, lines: lines, limiters: map[string]*Limiter{}}
+}
+
+// Of returns the Limiter of a key.
+func (g *Group) Of(key string) *Limiter {
+	if g.limiters[key] == nil {
+		g.limiters[key] = New(g.log, g.lines)
+	}
+	return g.limiters[key]
+}
