@@ -23,7 +23,7 @@ func (l *loaded) digest() (d view.Digest) {
 	d.Set(view.DigestServices, services...)
 	if l.table != nil {
 		d.Set(view.DigestZones, zones...)
-		d.Set(view.DigestGeography, l.table.Sum())
+		d.Set(view.DigestGeography, l.table.Sum(), l.DNS.ECSFrom)
 	}
 	return d
 }

@@ -30,6 +30,8 @@ is below 100 % if an order (drain or shed) sends a part of the region's clients 
 still have answers with a drained region. The snapshot has a number, which grows with each reload and each change of the answers. For zones that have primaries, CONFIRMED shows when a primary
 last sent the zone, or said that the copy is the newest version.
 
+CONFIG is a hash of a node's configuration. Its first number must be the same on all nodes. Only directors have a second number. It must be the same on all directors.
+
 STATE of a region can be:
 
   up, down, unknown    what health checks found. "up" can also come from the order "pin"
@@ -181,9 +183,9 @@ func printMembers(w io.Writer, s *admin.Status) {
 		}
 	}
 	fmt.Fprintln(w)
-	table(w, "MEMBER\tROLE\tREGION\tADDRESS\tVERSION", len(shown), func(i int) string {
+	table(w, "MEMBER\tROLE\tREGION\tADDRESS\tVERSION\tCONFIG", len(shown), func(i int) string {
 		m := shown[i]
-		return fmt.Sprintf("%s\t%s\t%s\t%s\t%s", m.Name, m.Role, m.Region, m.Addr, m.Version)
+		return fmt.Sprintf("%s\t%s\t%s\t%s\t%s\t%s", m.Name, m.Role, m.Region, m.Addr, m.Version, m.Config)
 	})
 	if more := len(s.Members) - len(shown); more > 0 {
 		fmt.Fprintf(w, "%d more members; status --json lists all\n", more)

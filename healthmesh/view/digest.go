@@ -2,6 +2,7 @@ package view
 
 import (
 	"crypto/sha256"
+	"encoding/binary"
 	"encoding/json"
 	"fmt"
 )
@@ -18,7 +19,7 @@ const (
 	DigestKeyFile
 )
 
-var digestParts = [...]string{"regions, with their capacity and keys", "services", "zones", "geo.database or geo.overrides", "first line of mesh.key_file"}
+var digestParts = [...]string{"regions or public keys", "services", "zones", "geographic data or dns.ecs_from", "first line of mesh.key_file"}
 
 // Set puts what the configuration says of one part into the digest.
 func (d *Digest) Set(part int, said ...any) {
@@ -39,4 +40,17 @@ func (d Digest) Differences(o Digest) []string {
 		}
 	}
 	return parts
+}
+
+// String returns a short hash for people to compare, such as "204816-771203". The first number is for the parts that all nodes have. Only directors have the second one.
+func (d Digest) String() string {
+	short := func(parts ...[4]byte) string {
+		sum := sha256.Sum256(fmt.Append(nil, parts))
+		return fmt.Sprintf("%06d", binary.BigEndian.Uint32(sum[:])%1e6)
+	}
+	text := short(d[DigestRegions], d[DigestServices], d[DigestKeyFile])
+	if d[DigestZones] != [4]byte{} {
+		text += "-" + short(d[DigestZones], d[DigestGeography])
+	}
+	return text
 }

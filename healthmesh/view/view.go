@@ -95,6 +95,7 @@ type Member struct {
 	Keys   string `json:"keys,omitempty"` // names the gossip keys that it has
 
 	Version string     `json:"version"` // of its program
+	Config  string     `json:"config"`  // a hash of its configuration. Only directors have the part after "-"
 	Digest  Digest     `json:"-"`       // of its configuration
 	Signer  wire.KeyID `json:"-"`       // names its own key; zero if it has none
 }
