@@ -54,7 +54,8 @@ type director struct {
 	dns        *dnsserver.Server
 	admin      *admin.Server
 	reloads    *prometheus.CounterVec
-	refused    atomic.Pointer[string] // why not all files on disk are in use; nil if they are
+	refused    atomic.Pointer[string]             // why not all files on disk are in use; nil if they are
+	changed    atomic.Pointer[admin.ConfigChange] // the last reload that changed answers; nil if there was none
 	asked      chan reloadRequest
 	installs   chan install      // transferred zones
 	waits      chan health.Order // from the keeper to giveWaits
@@ -215,7 +216,7 @@ func (d *director) listen() (err error) {
 	d.tokens.Store(&d.loaded.tokens)
 	d.admin, err = admin.Listen(admin.Options{
 		Addr: d.loaded.adminAddr(), Node: d.name, Tokens: func() []admin.Token { return *d.tokens.Load() },
-		Snapshot: d.keeper.Snapshot, Follow: d.keeper.Follow, Explain: d.dns.Explain, Transferred: d.dns.Transferred, Mesh: d.mesh, Metrics: metrics, Reload: d.askReload, AcceptGeo: d.acceptGeo, Refused: d.refused.Load, Log: d.log,
+		Snapshot: d.keeper.Snapshot, Follow: d.keeper.Follow, Explain: d.dns.Explain, Transferred: d.dns.Transferred, Mesh: d.mesh, Metrics: metrics, Reload: d.askReload, AcceptGeo: d.acceptGeo, Refused: d.refused.Load, LastChange: d.changed.Load, Log: d.log,
 	})
 	if err == nil && d.alone {
 		err = dropCapabilities(rights{})

@@ -8,10 +8,10 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/nearcast/nearcast/dnsserver/admin"
 	"github.com/nearcast/nearcast/internal/systemd"
-	"github.com/nearcast/nearcast/zones"
 )
 
 // reloadLoop owns d.loaded. It loads the configuration again on SIGHUP, after a change of any of its files, when the
@@ -60,11 +60,11 @@ func (d *director) reload(ctx context.Context, by admin.Caller, acceptGeo bool) 
 		d.reloadTokens()
 		d.reloads.WithLabelValues("refused").Inc()
 		d.refused.Store(new(why + err.Error()))
-		auditReload(d.log, by, "", err)
+		admin.Audit(d.log, slog.LevelError, by, "reload", "refused, and the old configuration stays in use: "+err.Error())
 		return err
 	}
 	warnFixed(d.loaded.fixedOfDirector(next), d.log)
-	removed := removedNames(d.loaded.Set, next.Set)
+	changed, removed := changedParts(d.loaded, next), removedNames(d.loaded.Set, next.Set)
 	if err := d.use(ctx, next); err != nil {
 		return err
 	}
@@ -75,7 +75,15 @@ func (d *director) reload(ctx context.Context, by admin.Caller, acceptGeo bool) 
 	d.refused.Store(d.notInUse(next))
 	d.reloads.WithLabelValues("applied").Inc()
 	next.logWarnings(d.log)
-	auditReload(d.log, by, fmt.Sprintf("%d zones, %d services, snapshot %d%s%s", len(next.Set.Zones), len(next.Set.Services), d.keeper.Snapshot().Generation, removed, accepted), nil)
+	if changes := changed + removed; changes != "" {
+		d.changed.Store(&admin.ConfigChange{Time: time.Now().Round(0).UTC(), What: strings.TrimPrefix(changes, "; ")})
+	}
+	level := slog.LevelInfo
+	if removed != "" {
+		level = slog.LevelWarn
+	}
+	admin.Audit(d.log, level, by, "reload", fmt.Sprintf("applied: %d zones, %d services, snapshot %d%s",
+		len(next.Set.Zones), len(next.Set.Services), d.keeper.Snapshot().Generation, changed+removed+accepted))
 	return nil
 }
 
@@ -92,45 +100,6 @@ func (d *director) reloadTokens() {
 		d.tokens.Store(&tokens)
 		d.log.Info("the new tokens are in use, although the rest of the configuration is refused", "file", d.loaded.AdminTokenFile)
 	}
-}
-
-// removedNames says in words which regions, zones and services a new configuration no longer has, "" if it has all.
-func removedNames(old, next *zones.Set) string {
-	have := map[string]bool{}
-	for _, name := range namesOf(next) {
-		have[name] = true
-	}
-	removed := slices.DeleteFunc(namesOf(old), func(name string) bool { return have[name] })
-	if len(removed) == 0 {
-		return ""
-	}
-	more := ""
-	if n := len(removed) - maxTold; n > 0 {
-		removed, more = removed[:maxTold], fmt.Sprintf(" and %d more", n)
-	}
-	return "; removed: " + strings.Join(removed, ", ") + more
-}
-
-func namesOf(s *zones.Set) (all []string) {
-	for _, r := range s.Regions {
-		all = append(all, "region "+r.Name)
-	}
-	for _, z := range s.Zones {
-		all = append(all, "zone "+z.Name)
-	}
-	for _, svc := range s.Services {
-		all = append(all, "service "+svc.Name)
-	}
-	return all
-}
-
-// auditReload logs the result of a reload.
-func auditReload(log *slog.Logger, by admin.Caller, applied string, err error) {
-	level, effect := slog.LevelInfo, "applied: "+applied
-	if err != nil {
-		level, effect = slog.LevelError, "refused, and the old configuration stays in use: "+err.Error()
-	}
-	admin.Audit(log, level, by, "reload", effect)
 }
 
 // newFolders returns an error if a new configuration has folders for copies where the process may not write. These

@@ -59,6 +59,9 @@ The log also has the state "partly up": the region is up, but an order sends a p
 
 func printStatus(w io.Writer, s *admin.Status) {
 	fmt.Fprintf(w, "director %s, snapshot %d\n", s.Node, s.Generation)
+	if c := s.LastChange; c != nil {
+		fmt.Fprintf(w, "a reload %s ago %s\n", countdown(s.Time.Sub(c.Time)), c.What)
+	}
 	for _, text := range s.Warnings {
 		fmt.Fprintf(w, "warning: %s\n", text)
 	}

@@ -64,6 +64,7 @@ type Options struct {
 	Reload      func(context.Context, Caller) error // logs its result, see Audit
 	AcceptGeo   func(context.Context, Caller) error // the same, and takes any valid geographic data
 	Refused     func() *string                      // why not all files on disk are in use; nil if they are
+	LastChange  func() *ConfigChange                // see Status
 	Log         *slog.Logger
 }
 
@@ -195,6 +196,9 @@ func (s *Server) status(w http.ResponseWriter, _ *http.Request) {
 		if why := s.o.Refused(); why != nil {
 			st.Warnings = append(st.Warnings, *why)
 		}
+	}
+	if s.o.LastChange != nil {
+		st.LastChange = s.o.LastChange()
 	}
 	reply(w, http.StatusOK, st)
 }

@@ -30,8 +30,15 @@ type Status struct {
 	Members     []view.Member               `json:"members"`     // the nodes of the mesh
 	Gone        []view.Gone                 `json:"gone"`        // nodes that left or were lost within the last day
 	Differing   []view.Difference           `json:"differing"`   // nodes that have had another configuration for more than a minute
+	LastChange  *ConfigChange               `json:"last_change"` // the last reload that changed regions, services, zones or geographic data; null if there was none since the start
 	Geo         []geo.Source                `json:"geo"`         // the databases that say where clients are
 	Warnings    []string                    `json:"warnings"`    // problems that need an operator
+}
+
+// A ConfigChange is what a reload has changed.
+type ConfigChange struct {
+	Time time.Time `json:"time"` // of the reload
+	What string    `json:"what"` // in words, such as "changed: services; removed: service api.example.com."
 }
 
 // A Region is the state of one region.

@@ -19,12 +19,20 @@ func TestRemovedNames(t *testing.T) {
 		}
 		return s
 	}
+	withMembers := func(regions int, members ...zones.Member) *zones.Set {
+		s := set(regions, "www")
+		s.Services[0].Members = members
+		return s
+	}
+	r0, r1 := zones.Member{Region: 0}, zones.Member{Region: 1}
 	for _, c := range []struct {
 		old, next *zones.Set
 		want      string
 	}{
 		{set(2, "api", "www"), set(3, "www", "api"), ""},
 		{set(2, "api", "www"), set(1, "www"), "; removed: region r1, service api"},
+		{withMembers(2, r0, r1), withMembers(2, r0), "; removed: r1 from service www"},
+		{withMembers(2, r0, r1), withMembers(1, r0), "; removed: region r1"},
 		{set(13), set(1), "; removed: region r1, region r2, region r3, region r4, region r5, region r6, region r7, region r8, region r9, region r10 and 2 more"},
 	} {
 		if got := removedNames(c.old, c.next); got != c.want {
