@@ -152,15 +152,24 @@ func (s *Snapshot) warnings(v *view.View, svc *zones.Service, working [][]string
 	return all
 }
 
-// stateSince returns when a region got its state in a service. If this director has started since, it is when the last endpoint failed, by the clock of
-// the agent.
+// stateSince returns when a region got its state in a service. For a region that is down, it is when the last endpoint failed. So an order, or a restart of this
+// director, does not make the failure look new.
 func (s *Snapshot) stateSince(v *view.View, svc *zones.Service, region string, state State) *time.Time {
 	since, ok := s.since[memberKey{svc.Name, region}]
-	if r := v.Regions[region]; !ok && state == Down && r != nil {
+	if r := v.Regions[region]; state == Down && r != nil {
+		var failed time.Time
 		for _, e := range endpoints(svc.Members[s.member(svc, region)]) {
-			if end := r.Endpoints[health.ID(svc.Name, region, e.name)]; end.Since > 0 && time.UnixMilli(int64(end.Since)).After(since) {
-				since, ok = time.UnixMilli(int64(end.Since)), true
+			end := r.Endpoints[health.ID(svc.Name, region, e.name)]
+			at := end.At
+			if at.IsZero() && end.Since > 0 { // only the agent's clock knows
+				at = time.UnixMilli(int64(end.Since))
 			}
+			if at.After(failed) {
+				failed = at
+			}
+		}
+		if !failed.IsZero() {
+			since, ok = failed, true
 		}
 	}
 	if !ok {
