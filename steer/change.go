@@ -15,23 +15,15 @@ type Change struct {
 	Region   string   // "" if a service starts or stops to fail open
 	Services []string // services with this change
 	Endpoint string   // "" for the whole region
-	From, To string   // a State's name, or "partly up" if the region refuses some clients; "open" or "closed" for failing open
+	From, To string   // for people: the name of a state, or "partly up" if the region refuses some clients
 	Cause    string   // for a service that fails open: openText
+
+	wasAnswered, isAnswered bool // clients got, and now get, the region or the endpoint
+	alarms                  bool // it needs an operator's attention, because answers now contradict the health checks
 }
-
-// failsOpen tells if services began to fail open.
-func (c Change) failsOpen() bool { return c.Region == "" && c.To == "open" }
-
-// alarms tells if the change needs an operator's attention, because answers now contradict the evidence.
-func (c Change) alarms() bool { return c.failsOpen() || c.To == Kept.String() }
-
-// inAnswers are the states in which clients get a region or an endpoint.
-var inAnswers = []string{Up.String(), Kept.String(), "partly up"}
 
 // leaves tells if clients no longer get the region or the endpoint.
-func (c Change) leaves() bool {
-	return c.Region != "" && slices.Contains(inAnswers, c.From) && !slices.Contains(inAnswers, c.To)
-}
+func (c Change) leaves() bool { return c.wasAnswered && !c.isAnswered }
 
 // event says in words what happened to a region or an endpoint.
 func (c Change) event() string {
@@ -42,7 +34,7 @@ func (c Change) event() string {
 	switch {
 	case c.leaves():
 		return what + " removed from the answers"
-	case !slices.Contains(inAnswers, c.From) && slices.Contains(inAnswers, c.To):
+	case !c.wasAnswered && c.isAnswered:
 		return what + " added to the answers"
 	}
 	return what + " changed"
@@ -55,7 +47,7 @@ func (c Change) String() string {
 	}
 	services := strings.Join(c.Services, ", ")
 	if c.Region == "" {
-		if c.failsOpen() {
+		if c.alarms {
 			return services + ": " + c.Cause
 		}
 		return services + ": a region is up again, so clients are sent only to regions that are up"
@@ -82,8 +74,7 @@ func Changes(before, after *Snapshot, v *view.View) []Change {
 			}
 		}
 		if was, is := before.openText(old), after.openText(svc); was != is {
-			words := map[bool]string{true: "open", false: "closed"}
-			all = appendChange(all, Change{From: words[before.failsOpen(old)], To: words[after.failsOpen(svc)], Cause: is}, svc.Name)
+			all = appendChange(all, Change{Cause: is, alarms: after.failsOpen(svc)}, svc.Name)
 		}
 	}
 	return all
@@ -93,7 +84,11 @@ func appendMemberChanges(all []Change, before, after *Snapshot, v *view.View, ol
 	was, is := before.members[old.Index][i], after.members[svc.Index][j]
 	region := after.regionName(svc, uint16(j))
 	if from, to := was.word(old), is.word(svc); from != to {
-		return appendChange(all, Change{Region: region, From: from, To: to, Cause: after.cause(v, svc, j)}, svc.Name)
+		answered := func(s State) bool { return s == Up || s == Kept }
+		return appendChange(all, Change{
+			Region: region, From: from, To: to, Cause: after.cause(v, svc, j),
+			wasAnswered: answered(was.best(old)), isAnswered: answered(is.best(svc)), alarms: is.best(svc) == Kept,
+		}, svc.Name)
 	}
 	switch is.best(svc) {
 	case Draining, PinnedDown, Down:
@@ -111,6 +106,7 @@ func appendMemberChanges(all []Change, before, after *Snapshot, v *view.View, ol
 		}
 		all = appendChange(all, Change{
 			Region: region, Endpoint: e.name, From: was.endpoints[k0].String(), To: is.endpoints[k].String(), Cause: reason,
+			wasAnswered: was.endpoints[k0] == health.Up, isAnswered: is.endpoints[k] == health.Up,
 		}, svc.Name)
 	}
 	return all

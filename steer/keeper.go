@@ -217,7 +217,7 @@ func (k *Keeper) rebuild(s *Rankings, cause string) {
 func (k *Keeper) logChanges(changes []Change) {
 	for _, c := range changes {
 		level := slog.LevelInfo
-		if c.alarms() || c.leaves() {
+		if c.alarms || c.leaves() {
 			level = slog.LevelWarn
 		}
 		if c.Region == "" {
