@@ -101,7 +101,7 @@ func (v *query) admit(b *BatchContext, source netip.Addr, t Transport) {
 	}
 	if v.cookie != nil {
 		good, old := b.Settings.cookies.check(v.cookie, source, uint32(b.Now.Unix()))
-		if v.vouched = good; old {
+		if v.validCookie = good; old {
 			v.fresh = b.Settings.cookies[0].make(v.cookie[:clientCookie], source, uint32(b.Now.Unix()))
 		} else {
 			v.fresh = [cookieLen]byte(v.cookie)

@@ -29,7 +29,7 @@ const (
 
 // serial asks a primary for the serial of its version.
 func (f *zoneRefresher) serial(ctx context.Context, zone string, p primary) (uint32, error) {
-	give, err := f.questions.take(ctx, p.address)
+	give, err := f.questions.acquire(ctx, p.address)
 	if err != nil {
 		return 0, err
 	}
@@ -82,8 +82,8 @@ func (f *zoneRefresher) askSOA(ctx context.Context, zone string, p primary, tran
 	return f.s.exchange(ctx, m, transport, p.address, p.key, timeout)
 }
 
-// take transfers a zone from a primary with a newer version. have is the version in use, nil if there is none.
-func (f *zoneRefresher) take(ctx context.Context, zone string, rule *fedRule, p primary, have *zones.Zone) error {
+// fetchVersion transfers a zone from a primary with a newer version. have is the version in use, nil if there is none.
+func (f *zoneRefresher) fetchVersion(ctx context.Context, zone string, rule *fedRule, p primary, have *zones.Zone) error {
 	soa, text, err := f.fetchNewer(ctx, zone, rule, p, have)
 	if err != nil {
 		return err
@@ -103,7 +103,7 @@ func weight(text string) int64 { return min(int64(len(text)), maxToBeInstalled) 
 // fetchNewer fetches a newer version, either the changes since the copy or the whole zone. Its text counts towards
 // maxToBeInstalled.
 func (f *zoneRefresher) fetchNewer(ctx context.Context, zone string, rule *fedRule, p primary, have *zones.Zone) (soa *dns.SOA, text string, err error) {
-	give, err := f.fetches.take(ctx, p.address)
+	give, err := f.fetches.acquire(ctx, p.address)
 	if err != nil {
 		return nil, "", err
 	}

@@ -132,7 +132,7 @@ func (l *limiter) hash(source netip.Addr, c class) uint64 {
 // limit returns the action for the reply of a class to the query v.
 func (b *BatchContext) limit(t Transport, v *query, source netip.Addr, c class) action {
 	rate := b.Settings.rate
-	if b.Limiter == nil || t.isStream() || rate == 0 || v.vouched || b.Settings.exempt.Contains(source) {
+	if b.Limiter == nil || t.isStream() || rate == 0 || v.validCookie || b.Settings.exempt.Contains(source) {
 		return send
 	}
 	if b.Limiter.allow(source, c, rate, uint64(b.Now.UnixMicro())) {

@@ -130,7 +130,7 @@ func (m *Meter) use(set *zones.Set) {
 	m.set, m.zones, m.services = set, make([]zoneCounts, len(set.Zones)), nil
 	for i, z := range set.Zones {
 		if c := had[z.Name]; c != nil {
-			m.zones[i].take(c)
+			m.zones[i].copyFrom(c)
 			delete(had, z.Name)
 		}
 	}
@@ -148,7 +148,7 @@ func (m *Meter) use(set *zones.Set) {
 			break
 		}
 		m.gone[name] = new(zoneCounts) // a copy, because c would keep its whole old table in memory
-		m.gone[name].take(c)
+		m.gone[name].copyFrom(c)
 	}
 	keepGone(answers, m.answers)
 	keepGone(failOpen, m.failOpen)
@@ -167,8 +167,8 @@ func (m *Meter) byZone() map[string]*zoneCounts {
 	return all
 }
 
-// take copies the values of counters that are no longer in use.
-func (c *zoneCounts) take(from *zoneCounts) {
+// copyFrom copies the values of counters that are no longer in use.
+func (c *zoneCounts) copyFrom(from *zoneCounts) {
 	for i := range c {
 		c[i].Store(from[i].Load())
 	}

@@ -98,7 +98,7 @@ func (n *notifier) run(ctx context.Context) {
 			n.notices[to] = this
 			running.Go(func() {
 				defer stop()
-				if !n.tell(each, to, z) {
+				if !n.notifyOne(each, to, z) {
 					n.forget(to, this)
 				}
 			})
@@ -130,11 +130,11 @@ func (n *notifier) forget(to secondary, this *notice) {
 	}
 }
 
-// tell tells one secondary about the zone's version, until it replies.
-func (n *notifier) tell(ctx context.Context, to secondary, z *zones.Zone) (told bool) {
+// notifyOne tells one secondary about the zone's version, until it replies.
+func (n *notifier) notifyOne(ctx context.Context, to secondary, z *zones.Zone) (told bool) {
 	pause := notifyPause
 	for try := 1; ; try++ {
-		give, err := n.slots.take(ctx, to.address)
+		give, err := n.slots.acquire(ctx, to.address)
 		if err != nil {
 			return false
 		}

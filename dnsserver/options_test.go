@@ -47,8 +47,8 @@ func TestCookiesAreThoseOfTheStandard(t *testing.T) {
 		var v query
 		v.read(ask(t, "ns1 A +cookie="+c.sent))
 		v.admit(s, source, UDP)
-		if v.vouched != c.good {
-			t.Errorf("%s: good: %v, want %v", c.name, v.vouched, c.good)
+		if v.validCookie != c.good {
+			t.Errorf("%s: good: %v, want %v", c.name, v.validCookie, c.good)
 		}
 	}
 }

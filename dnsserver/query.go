@@ -31,9 +31,9 @@ type query struct {
 	size    int // octets that the client accepts over UDP
 	options
 	// The contents of the reply's OPT record, after admit.
-	id      []byte          // NSID
-	fresh   [cookieLen]byte // both parts of the cookie, if the query has one
-	vouched bool            // the query has a valid cookie, so its source is not forged
+	id          []byte          // NSID
+	fresh       [cookieLen]byte // both parts of the cookie, if the query has one
+	validCookie bool            // the query has a valid cookie, so its source is not forged
 }
 
 func (v *query) name() []byte { return v.low[:v.nameLen] }

@@ -346,7 +346,7 @@ func (f *zoneRefresher) refresh(ctx context.Context, zone string, first netip.Ad
 		switch {
 		case err != nil:
 		case have == nil || newer(serial, have.Serial()):
-			if err = f.take(ctx, zone, rule, p, have); err == nil {
+			if err = f.fetchVersion(ctx, zone, rule, p, have); err == nil {
 				return nil
 			}
 			refused = true

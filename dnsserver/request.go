@@ -106,7 +106,7 @@ func (req *request) answer() *zones.Zone {
 	case req.broken || !req.asked && (req.v.cookie == nil || req.reply.Opcode != dns.OpcodeQuery):
 		req.reply.Rcode = dns.RcodeFormatError
 	case !req.asked: // the client wants a cookie, or wants to know if its cookie is valid (RFC 7873, section 5.4)
-		if len(req.v.cookie) > clientCookie && !req.v.vouched {
+		if len(req.v.cookie) > clientCookie && !req.v.validCookie {
 			req.reply.Rcode = dns.RcodeBadCookie
 		}
 	case req.reply.Opcode == dns.OpcodeNotify && req.v.qtype == dns.TypeSOA && req.class == dns.ClassINET:

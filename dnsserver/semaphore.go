@@ -23,8 +23,8 @@ func newKeyedSemaphore(all, each int) *keyedSemaphore {
 	return &keyedSemaphore{all: make(chan struct{}, all), each: each, parties: map[string]*party{}}
 }
 
-// take waits for a slot. give frees it. take returns an error if ctx ends first.
-func (s *keyedSemaphore) take(ctx context.Context, who string) (give func(), err error) {
+// acquire waits for a slot. give frees it. acquire returns an error if ctx ends first.
+func (s *keyedSemaphore) acquire(ctx context.Context, who string) (give func(), err error) {
 	s.mu.Lock()
 	p := s.parties[who]
 	if p == nil {

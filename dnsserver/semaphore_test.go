@@ -14,7 +14,7 @@ func TestSlots(t *testing.T) {
 		try := func(who string) func() {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
-			give, err := s.take(ctx, who)
+			give, err := s.acquire(ctx, who)
 			if (err == nil) != (give != nil) {
 				t.Fatal(err)
 			}

@@ -178,7 +178,7 @@ func (l *tcpListener) transfer(c *tcpConn, q []byte, batch *BatchContext, meter 
 	if r.parts != nil {
 		ctx, cancel := context.WithTimeout(context.Background(), transferWait)
 		defer cancel()
-		if give, err := l.s.transfers.take(ctx, clientOf(c.source).String()); err != nil {
+		if give, err := l.s.transfers.acquire(ctx, clientOf(c.source).String()); err != nil {
 			r.parts, r.reply.Rcode = nil, dns.RcodeServerFailure
 		} else {
 			defer give()

@@ -62,11 +62,11 @@ func (a *aggregator) label() {
 // positions computes the mean position of every label from its IPv4 addresses, which show better than IPv6 networks
 // where people are. It uses IPv6 networks only for labels without IPv4 addresses.
 func (a *aggregator) positions() {
-	weigh(a, a.table.net4, 1)
-	weigh(a, a.table.net6, 1e-30)
+	addWeights(a, a.table.net4, 1)
+	addWeights(a, a.table.net6, 1e-30)
 }
 
-func weigh[K key](a *aggregator, r *runs[K], weight float64) {
+func addWeights[K key](a *aggregator, r *runs[K], weight float64) {
 	for i, place := range r.values {
 		if n := a.labelOf[place]; n > 0 {
 			a.means[n].add(a.table.places.location(place).Point, weight*r.width(i))

@@ -23,7 +23,7 @@ func TestOtherConfigurationsAreNoticed(t *testing.T) {
 	}
 	log := &testhelp.Log{}
 	c := loopOf(t, Options{Name: "d1", Role: roleDirector, Plan: &view.Plan{Digest: digest("r", "z")}})
-	c.o.Log, c.logs.members = log.Logger(), loglimit.New(log.Logger(), maxSilences)
+	c.o.Log, c.logs.members = log.Logger(), loglimit.NewGroup(log.Logger(), maxMemberLines)
 	agent := view.Member{Name: "1", Region: "a", Role: roleAgent, Digest: digest("r", "")}
 	other := view.Member{Name: "d2", Role: roleDirector, Digest: digest("old", "other")}
 	same := view.Member{Name: "d2", Role: roleDirector, Digest: digest("r", "z")}

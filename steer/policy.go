@@ -60,9 +60,9 @@ func usualWeight(svc *zones.Service, j uint16) float64 {
 // thief of its key must not get the clients of all regions.
 const mostByFree = 2
 
-// weigh changes the weights of members, which so far are their live capacities. With the policy least-load, only the free part counts. A region that does not report it counts as
+// weighByFree changes the weights of members, which so far are their live capacities. With the policy least-load, only the free part counts. A region that does not report it counts as
 // free. The middle one of all decides what the others can get.
-func weigh(svc *zones.Service, regions []zones.Region, v *view.View, all []memberState) {
+func weighByFree(svc *zones.Service, regions []zones.Region, v *view.View, all []memberState) {
 	if !policyOf(svc).free {
 		return
 	}

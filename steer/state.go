@@ -86,7 +86,7 @@ func memberStates(svc *zones.Service, regions []zones.Region, v *view.View) []me
 	for j, m := range svc.Members {
 		all[j] = memberStateOf(svc, m, regions[m.Region], v.Regions[regions[m.Region].Name], orders[j])
 	}
-	weigh(svc, regions, v, all)
+	weighByFree(svc, regions, v, all)
 	for _, f := range asked(svc) {
 		guard(svc, regions, v, f, all)
 	}

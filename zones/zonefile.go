@@ -128,7 +128,7 @@ func (r *zoneReader) file(text string, s scope) error {
 			if s.quiet {
 				found = unquoted(found)
 			}
-			if err := r.tell(s.path, line, found, "an entry as in RFC 1035, section 5"); err != nil {
+			if err := r.addProblem(s.path, line, found, "an entry as in RFC 1035, section 5"); err != nil {
 				return err
 			}
 		}
@@ -150,8 +150,8 @@ func unquoted(found string) string {
 // notShown stands in place of text that an error does not quote.
 const notShown = " (the text is not shown, since not every user can read the file)"
 
-// tell reports a problem. It returns errTooMuch when the limit of problems is reached.
-func (r *zoneReader) tell(file string, line int, found, accepted string) error {
+// addProblem reports a problem. It returns errTooMuch when the limit of problems is reached.
+func (r *zoneReader) addProblem(file string, line int, found, accepted string) error {
 	r.problem(file, line, found, accepted)
 	if r.problems++; r.problems >= maxProblems {
 		return errTooMuch
@@ -259,7 +259,7 @@ func (r *zoneReader) include(args string, s scope, line int) error {
 		if s.quiet {
 			fields[0] = "of a file" + notShown
 		}
-		return r.tell(s.path, line, fmt.Sprintf("$INCLUDE %s: %s", fields[0], reason(err)), "a file inside the zone file's folder")
+		return r.addProblem(s.path, line, fmt.Sprintf("$INCLUDE %s: %s", fields[0], reason(err)), "a file inside the zone file's folder")
 	}
 	s.path, s.owner, s.quiet = path, "", r.hides(path)
 	return r.file(text, s)

@@ -152,7 +152,7 @@ func (a *agentProcess) reloadLoop(ctx context.Context, m *healthmesh.Mesh, reloa
 		w.Reloaded(cmp.Or(next, a.loaded), err)
 		tellSystemd(a.log, systemd.Ready(cmp.Or(next, a.loaded).status(err)))
 		if err != nil {
-			auditReload(a.log, by, "", err)
+			auditRefusal(a.log, by, err)
 			continue
 		}
 		if a.source.rights(&next.Config).programs && !a.rights.programs {
@@ -164,7 +164,7 @@ func (a *agentProcess) reloadLoop(ctx context.Context, m *healthmesh.Mesh, reloa
 		o := a.options(next, m)
 		select {
 		case reload <- o:
-			auditReload(a.log, by, fmt.Sprintf("%d endpoints", len(o.Own())), nil)
+			admin.Audit(a.log, slog.LevelInfo, by, "reload", fmt.Sprintf("applied: %d endpoints", len(o.Own())))
 		case <-ctx.Done():
 			return nil
 		}

@@ -120,7 +120,7 @@ func (d *director) run(ctx context.Context, ready func()) (err error) {
 		d.announce()
 	}
 	debug.FreeOSMemory() // reading the geography left unused memory
-	d.tell(nil)
+	d.afterChange(nil)
 	d.loaded.logWarnings(d.log)
 	if why := d.loaded.refusedGeo; why != "" {
 		d.log.Warn(why)

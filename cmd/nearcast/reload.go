@@ -60,7 +60,7 @@ func (d *director) reload(ctx context.Context, by admin.Caller, acceptGeo bool) 
 		d.reloadTokens()
 		d.reloads.WithLabelValues("refused").Inc()
 		d.refused.Store(new(why + err.Error()))
-		admin.Audit(d.log, slog.LevelError, by, "reload", "refused, and the old configuration stays in use: "+err.Error())
+		auditRefusal(d.log, by, err)
 		return err
 	}
 	warnFixed(d.loaded.fixedOfDirector(next), d.log)
@@ -102,6 +102,11 @@ func (d *director) reloadTokens() {
 	}
 }
 
+// auditRefusal logs why a reload was refused.
+func auditRefusal(log *slog.Logger, by admin.Caller, err error) {
+	admin.Audit(log, slog.LevelError, by, "reload", "refused, and the old configuration stays in use: "+err.Error())
+}
+
 // newFolders returns an error if a new configuration has folders for copies where the process may not write. These
 // rights are fixed at the start (confine). If the director cannot write a zone's copy, the zone has no records.
 func (l *loaded) newFolders(next *loaded) error {
@@ -135,16 +140,16 @@ func (d *director) use(ctx context.Context, next *loaded) error {
 	prev := d.loaded
 	d.loaded = next
 	d.tokens.Store(&next.tokens)
-	d.tell(prev)
+	d.afterChange(prev)
 	return nil
 }
 
 // maxTold is the most zones that a log line names.
 const maxTold = 10
 
-// tell logs which transferred zones cannot be served, if this has changed. It also removes the copies of removed
+// afterChange logs which transferred zones cannot be served, if this has changed. It also removes the copies of removed
 // members.
-func (d *director) tell(prev *loaded) {
+func (d *director) afterChange(prev *loaded) {
 	if prev == nil || !slices.Equal(prev.catalogs(), d.loaded.catalogs()) {
 		if err := d.loaded.sweep(); err != nil {
 			d.log.Warn("copies of members that are gone are still there", "error", err)

@@ -116,17 +116,17 @@ func (w *watcher) run(ctx context.Context, read filesRead) {
 			look = nil
 			_ = w.folders(files) // a missing folder may exist by now
 			if now := stampFiles(files); now != stamp {
-				w.tell("a change of " + changedFile(stamp, now))
+				w.askReload("a change of " + changedFile(stamp, now))
 				stamp = now
 			}
 		case <-w.hup:
 			stamp = stampFiles(files)
-			w.tell("SIGHUP")
+			w.askReload("SIGHUP")
 		}
 	}
 }
 
-func (w *watcher) tell(reason string) {
+func (w *watcher) askReload(reason string) {
 	select {
 	case w.changed <- reason:
 	default: // an earlier reason is still there, which is enough

@@ -32,8 +32,8 @@ type Order struct {
 // addNote adds a warning to the others.
 func (o *Order) addNote(text string) { o.Note = strings.TrimPrefix(o.Note+"; "+text, "; ") }
 
-// tell converts an order to the API's form, with times as seen at now. It returns nil for nil.
-func tell(o *health.Order, s *steer.Snapshot, v *view.View, now time.Time) *Order {
+// toOrder converts an order to the API's form, with times as seen at now. It returns nil for nil.
+func toOrder(o *health.Order, s *steer.Snapshot, v *view.View, now time.Time) *Order {
 	if o == nil {
 		return nil
 	}

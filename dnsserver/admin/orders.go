@@ -125,7 +125,7 @@ func (s *Server) give(ctx context.Context, q OrderRequest) (*Order, error) {
 	if takes(o) > 0 {
 		unconfirmed = s.o.Mesh.Unconfirmed(ctx, o.Region)
 	}
-	told := tell(&o, s.o.Snapshot(), s.o.Mesh.View(), time.Now())
+	told := toOrder(&o, s.o.Snapshot(), s.o.Mesh.View(), time.Now())
 	told.NeedsReturn = s.needReturn(v, o)
 	if unconfirmed != nil && told.GoneAt != nil { // otherwise the note names them already
 		told.GoneAt, told.StaysInAnswers = nil, true

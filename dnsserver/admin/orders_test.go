@@ -308,7 +308,7 @@ func TestDrainOfTheLastRegion(t *testing.T) {
 		believe(s, mesh, view.Region{Endpoints: map[health.EndpointID]view.Endpoint{
 			health.ID("www.geo.example.com.", "eu-west", "192.0.2.20"): {State: c.other},
 		}})
-		got := tell(o, s.o.Snapshot(), mesh.view, given)
+		got := toOrder(o, s.o.Snapshot(), mesh.view, given)
 		if got.Note != c.note || got.StaysInAnswers != (c.note != "") || (got.GoneAt == nil) != (c.note != "") || got.GoneAt != nil && got.GoneAt.Sub(given).Round(time.Second) != spreadTime+ttl {
 			t.Errorf("the other region is %v: gone at %v, given %v; note %q", c.other, got.GoneAt, given, got.Note)
 		}
@@ -376,7 +376,7 @@ func TestOrdersThatADirectorMayNotHear(t *testing.T) {
 			if c.want != "" && kind != health.PinUp {
 				want = "these directors are lost, and may still send clients to eu-west: " + c.want + ". Ask them with dig, or stop them"
 			}
-			got := tell(o, s, &c.v, given)
+			got := toOrder(o, s, &c.v, given)
 			if gone := want == "" && (kind == health.Drain || kind == health.PinDown); got.Note != want || got.StaysInAnswers != (want != "") || (got.GoneAt != nil) != gone {
 				t.Errorf("%s, %s: gone at %v, note %q, want %q", name, kind, got.GoneAt, got.Note, want)
 			}

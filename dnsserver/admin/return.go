@@ -71,7 +71,7 @@ func (s *Server) returnRegion(ctx context.Context, q OrderRequest) (*Order, erro
 	if err := s.putInForce(ctx, orders...); err != nil {
 		return nil, err
 	}
-	told := tell(&orders[0], s.o.Snapshot(), s.o.Mesh.View(), now)
+	told := toOrder(&orders[0], s.o.Snapshot(), s.o.Mesh.View(), now)
 	told.Group = ""
 	if failing != nil {
 		told.Note = "it still waits for the services that fail: " + text

@@ -75,7 +75,7 @@ const geoMaxAge = 365 * 24 * time.Hour
 
 func makeStatus(node string, s *steer.Snapshot, v *view.View, transferred []dnsserver.TransferredZone, now time.Time) Status {
 	st := Status{
-		Node: node, Time: now.Round(0).UTC(), Generation: s.Generation, Freeze: tell(v.Freeze, s, v, now), Isolated: v.Isolated, Regions: []Region{}, Leftover: leftover(s, v, now), Services: s.Status(v),
+		Node: node, Time: now.Round(0).UTC(), Generation: s.Generation, Freeze: toOrder(v.Freeze, s, v, now), Isolated: v.Isolated, Regions: []Region{}, Leftover: leftover(s, v, now), Services: s.Status(v),
 		Transferred: transferred, Members: append([]view.Member{}, v.Members...), Gone: append([]view.Gone{}, v.Gone...), Differing: append([]view.Difference{}, v.Differences...), Geo: s.Rankings.Table.Sources(), Warnings: []string{},
 	}
 	for i, whole := range s.Regions(v) {
@@ -200,7 +200,7 @@ func leftover(s *steer.Snapshot, v *view.View, now time.Time) []Order {
 		}
 		for _, o := range []*health.Order{v.Regions[name].Order, v.Regions[name].Planned, v.Regions[name].Shed} {
 			if o != nil {
-				all = append(all, *tell(o, s, v, now))
+				all = append(all, *toOrder(o, s, v, now))
 			}
 		}
 		all = append(all, waitsOf(v.Regions[name], s, v, now)...)
@@ -212,7 +212,7 @@ func leftover(s *steer.Snapshot, v *view.View, now time.Time) []Order {
 func waitsOf(r *view.Region, s *steer.Snapshot, v *view.View, now time.Time) []Order {
 	all := []Order{}
 	for _, group := range slices.Sorted(maps.Keys(r.Waits)) {
-		all = append(all, *tell(r.Waits[group], s, v, now))
+		all = append(all, *toOrder(r.Waits[group], s, v, now))
 	}
 	return all
 }
@@ -284,8 +284,8 @@ func regionStatus(region zones.Region, whole steer.RegionStatus, s *steer.Snapsh
 		out.Source = "disk"
 	}
 	out.OutOfDate, out.Live, out.Failing = r.OutOfDate, r.Capacity, r.Failing
-	out.Order, out.Drained, out.Shed = tell(r.Order, s, v, now), r.Drained, tell(r.Shed, s, v, now)
-	out.Planned = tell(r.Planned, s, v, now)
+	out.Order, out.Drained, out.Shed = toOrder(r.Order, s, v, now), r.Drained, toOrder(r.Shed, s, v, now)
+	out.Planned = toOrder(r.Planned, s, v, now)
 	out.Waits = waitsOf(r, s, v, now)
 	switch {
 	case out.Order != nil && out.Order.GoneAt != nil:
