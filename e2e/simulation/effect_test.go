@@ -68,7 +68,10 @@ func (s *simulation) effect(e event) (do, undo func()) {
 	case wiped:
 		return func() {
 			if nodes[0].life != nil {
-				nodes[0].kill(false)
+				needed := s.alonePassesOnKeys(nodes[0])
+				if nodes[0].kill(false); needed {
+					return // no mesh can recover from this loss: an operator would have to copy the key file
+				}
 				nodes[0].disk = new(memoryDisk)
 				s.forgot(nodes[0])
 			}
@@ -143,6 +146,13 @@ func (s *simulation) rekey(d *simnode, op, key string) {
 		s.journal.note(fmt.Sprintf("%8.3fs %s does not %s the key: %v", s.since().Seconds(), d.name, op, err))
 	}
 	s.rekeyed, s.rekeyedBy = time.Now(), d
+}
+
+// alonePassesOnKeys tells if a node may be the only director with the newest gossip keys. Agents give their keys to nobody.
+func (s *simulation) alonePassesOnKeys(n *simnode) bool {
+	return n.director() && s.rekeyedBy != nil && !slices.ContainsFunc(s.serving(), func(d *simnode) bool {
+		return d != n && s.told(s.rekeyedBy, d, s.rekeyed)
+	})
 }
 
 // plan returns the current configuration.
