@@ -137,28 +137,38 @@ func (c *eventLoop) offerKeyringTo(n memberlist.Node) error {
 func sealKeyring(ring []byte, box hpke.PublicKey, by *wire.Identity, from wire.Sender, addr string) ([]byte, error) {
 	signed := slices.Concat(box.Bytes(), ring)
 	signature := by.Sign(wire.ContextOffer, slices.Clone(signed))[len(signed):]
-	offer := slices.Concat([]byte{byte(len(from.Name))}, []byte(from.Name), []byte{byte(len(signature))}, signature, ring)
-	return hpke.Seal(box, boxKDF, boxAEAD, []byte(wire.ContextKeyring), wire.WithSender(addr, from.Card, offer))
+	sender := wire.WithSender(addr, from.Card, append([]byte{byte(len(from.Name))}, from.Name...))
+	sealed, err := hpke.Seal(box, boxKDF, boxAEAD, offerContext(sender), slices.Concat([]byte{byte(len(signature))}, signature, ring))
+	return append(sender, sealed...), err
 }
+
+// offerContext binds an offer to its sender, which stands before the encrypted part. So nobody can put another card there.
+func offerContext(sender []byte) []byte { return append([]byte(wire.ContextKeyring), sender...) }
 
 // openKeyring takes a ring that was sealed for this process, and the card of the node that offers it. That node may need this node's ring: after a
 // partition, both sides can have changed the keys, and then they can read nothing but offers.
-func (c *eventLoop) openKeyring(sealed []byte, by sender) {
-	if len(sealed) == 0 {
+func (c *eventLoop) openKeyring(message []byte, by sender) {
+	if len(message) == 0 {
 		return
 	}
 	defer func(before *keyring) { c.limits.count(by, ringChecks, c.keys.latest != before) }(c.keys.latest)
-	offer, err := hpke.Open(c.keys.box, boxKDF, boxAEAD, []byte(wire.ContextKeyring), sealed)
-	if err != nil {
-		c.rejected.add(notUnderstood, "keyring refused: it is not encrypted for this process", "error", err)
+	from, rest, err := wire.CutSender(message)
+	head := wire.Decoder{Rest: rest}
+	from.Name = head.Name(health.MaxRegionName + 1 + health.MaxName)
+	if err = cmp.Or(err, head.Err); err != nil {
+		c.rejected.add(notUnderstood, "keyring not understood", "error", err)
 		return
 	}
-	from, rest, err := wire.CutSender(offer)
-	d := wire.Decoder{Rest: rest}
-	from.Name = d.Name(health.MaxRegionName + 1 + health.MaxName)
+	offer, err := hpke.Open(c.keys.box, boxKDF, boxAEAD, offerContext(message[:len(message)-len(head.Rest)]), head.Rest)
+	if err != nil {
+		c.rejected.add(notUnderstood, "keyring refused: it is not encrypted for this process", "error", err)
+		c.answerOffer(senderNode(from))
+		return
+	}
+	d := wire.Decoder{Rest: offer}
 	signature := d.Bytes(int(d.Uint8()))
-	if err = cmp.Or(err, d.Err); err != nil {
-		c.rejected.add(notUnderstood, "keyring not understood", "error", err)
+	if d.Err != nil {
+		c.rejected.add(notUnderstood, "keyring not understood", "error", d.Err)
 		return
 	}
 	if !c.plan.Load().VerifyDirector(wire.ContextOffer, slices.Concat(c.keys.box.PublicKey().Bytes(), d.Rest), signature) {
@@ -168,6 +178,17 @@ func (c *eventLoop) openKeyring(sealed []byte, by sender) {
 	c.handleKeyring(d.Rest)
 	by.ip = from.Addr.Addr().Unmap() // a director has signed this offer for this process
 	c.updateCard(senderNode(from), by)
+}
+
+// answerOffer lets a director get an offer, after its own offer was for an earlier process of this node. If both have restarted, and have different keys, neither can learn the
+// other's new card in another way. Anybody can repeat a card, so this proves nothing, and does not replace a newer card.
+func (c *eventLoop) answerOffer(from memberlist.Node) {
+	known, isPeer := c.membership.peers[from.Name].node()
+	noted := c.keys.offer.lacking[from.Name]
+	if isPeer && member(known).Role == roleDirector && cardNumber(&from) > max(cardNumber(&known), cardNumber(&noted)) && admit(c.plan.Load(), &from) == nil {
+		from.Meta = slices.Clone(from.Meta)
+		c.keys.offer.lacking[from.Name] = from
+	}
 }
 
 // withOtherKeys returns the nodes that have other keys than this one, and lost nodes, which may. A node that said so in a push/pull or an offer is
