@@ -60,7 +60,7 @@ func TestOtherConfigurationsAreNoticed(t *testing.T) {
 		c.logDifferences(last, v)
 		last = v
 	}
-	if warnings := log.Count("level=WARN"); warnings > maxSilences {
+	if warnings := log.Count("level=WARN"); warnings > 2+maxMemberLines {
 		t.Errorf("%d warnings are logged in a moment", warnings)
 	}
 }
