@@ -83,14 +83,14 @@ func Changes(before, after *Snapshot, v *view.View) []Change {
 func appendMemberChanges(all []Change, before, after *Snapshot, v *view.View, old, svc *zones.Service, i, j int) []Change {
 	was, is := before.members[old.Index][i], after.members[svc.Index][j]
 	region := after.regionName(svc, uint16(j))
-	if from, to := was.word(old), is.word(svc); from != to {
+	if from, to := before.stateName(old, i), after.stateName(svc, j); from != to {
 		answered := func(s State) bool { return s == Up || s == Kept }
 		return appendChange(all, Change{
 			Region: region, From: from, To: to, Cause: after.cause(v, svc, j),
-			wasAnswered: answered(was.best(old)), isAnswered: answered(is.best(svc)), alarms: is.best(svc) == Kept,
+			wasAnswered: answered(before.stateOf(old, i)), isAnswered: answered(after.stateOf(svc, j)), alarms: after.stateOf(svc, j) == Kept,
 		}, svc.Name)
 	}
-	switch is.best(svc) {
+	switch after.stateOf(svc, j) {
 	case Draining, PinnedDown, Down:
 		return all
 	}
@@ -134,9 +134,9 @@ func (b memberState) best(svc *zones.Service) State {
 	return Down
 }
 
-// word returns the best state, or "partly up" if an up member refuses some of its clients.
-func (b memberState) word(svc *zones.Service) string {
-	if state := b.best(svc); state != Up || b.admits(false) == 1 {
+// stateName returns the state of a member, or "partly up" if it is up and refuses some of its clients.
+func (s *Snapshot) stateName(svc *zones.Service, j int) string {
+	if state := s.stateOf(svc, j); state != Up || s.members[svc.Index][j].admits(false) == 1 {
 		return state.String()
 	}
 	return "partly up"

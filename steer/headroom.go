@@ -84,7 +84,7 @@ func (s *Snapshot) sendsClients(svc *zones.Service, region string) bool {
 	j := s.member(svc, region)
 	return j >= 0 && slices.ContainsFunc(asked(svc), func(f family) bool {
 		b := s.members[svc.Index][j]
-		return b.state[f] == Kept || b.answers(s.members[svc.Index], f)
+		return b.state[f] == Kept && s.getsClients(svc, j) || b.answers(s.members[svc.Index], f)
 	})
 }
 
