@@ -328,4 +328,7 @@ func (c *steadyClients) stop(t *testing.T) {
 	}
 	c.readers.Wait()
 	t.Logf("%d queries during the upgrade: the longest waited %v", c.sent.Load(), time.Duration(c.longest.Load()).Round(time.Millisecond))
+	if time.Duration(c.longest.Load()) > time.Second {
+		t.Error("a query waited for more than a second")
+	}
 }

@@ -27,8 +27,8 @@ scrape_configs:
     static_configs: [{targets: ["127.0.0.1:%d", "127.0.0.1:%d"]}]
 `
 
-// A real Prometheus with the project's rules watches a cluster. No alert fires while all nodes restart, one after the other, or while a region is drained.
-// When a region fails, its alert fires within a minute, and no other. The queries of the dashboard have results.
+// A real Prometheus with the project's rules watches a cluster. No alert fires during a reload, while all nodes restart one after the other, or while a region is drained.
+// When a region fails, its alert fires within a minute, and no other. The same holds when the last region fails. The queries of the dashboard have results.
 func TestPrometheus(t *testing.T) {
 	testhelp.Long(t)
 	need(t, "prometheus")
@@ -49,6 +49,8 @@ func TestPrometheus(t *testing.T) {
 	})
 	c.until("Prometheus reads the metrics of both directors", func() bool { return len(p.query(`nearcast_build_info`)) == directors })
 
+	c.configure("ttl: 30", "ttl: 20")
+	p.wait("both directors have reloaded", `count(nearcast_reloads_total{result="applied"} > 0) == 2`)
 	for d := range directors {
 		c.stop(fmt.Sprintf("director-%d", d), syscall.SIGTERM)
 		c.startDirector(d)
@@ -69,15 +71,22 @@ func TestPrometheus(t *testing.T) {
 		t.Fatalf("planned work fires %q", fired)
 	}
 
-	c.failRegion(1)
-	start := time.Now()
-	if !testhelp.Within(alertTime, func() bool { return len(p.fired()) > 0 }) {
-		t.Errorf("no alert within %v", alertTime)
-	}
-	t.Logf("%v after the fault: %q", time.Since(start).Round(time.Second), p.fired())
-	p.wait("the alert has fired for a minute", `min(count_over_time(ALERTS{alertstate="firing"}[2m])) >= 6`)
-	if fired, want := p.fired(), []string{"NearcastRegionOut eu-west"}; !slices.Equal(fired, want) {
-		t.Errorf("a failed region fires %q, want %q", fired, want)
+	var want []string
+	for _, fault := range []struct {
+		region      int
+		alert, with string
+	}{{1, "NearcastRegionOut", " eu-west"}, {0, "NearcastFailOpen", ""}} {
+		c.failRegion(fault.region)
+		start := time.Now()
+		if !testhelp.Within(alertTime, func() bool { return len(p.fired()) > len(want) }) {
+			t.Errorf("no %s within %v", fault.alert, alertTime)
+		}
+		t.Logf("%v after the fault: %q", time.Since(start).Round(time.Second), p.fired())
+		p.wait("the alert has fired for a minute", `min(count_over_time(ALERTS{alertname="`+fault.alert+`",alertstate="firing"}[2m])) >= 6`)
+		want = append(want, fault.alert+fault.with)
+		if fired := p.fired(); !slices.Equal(slices.Sorted(slices.Values(fired)), slices.Sorted(slices.Values(want))) {
+			t.Errorf("after the failure of %s, these alerts have fired: %q, want %q", regions[fault.region].name, fired, want)
+		}
 	}
 
 	_, dashboard := readDashboard(t)
