@@ -144,7 +144,7 @@ func TestAlerts(t *testing.T) {
 		{"one director does not answer", map[string]string{"ns1 up{}": "0"}, "NearcastDirectorDown", "instance=ns1", "ns1 does not answer Prometheus, but another director does"},
 		{"a region is cut off, with its agents", cutOff, "NearcastRegionOut", "region=eu", "eu fails for all of its services"},
 		{"nothing is known about a region", inState("eu", "unknown", "www.", "api."), "NearcastRegionOut", "region=eu", "eu fails for all of its services"},
-		{"a service fails in one region", inState("eu", "down", "www."), "NearcastServiceOut", "region=eu service=www.", "www. fails in eu, and other services work there"},
+		{"a service fails in one region", inState("eu", "down", "www."), "NearcastServiceOut", "region=eu service=www.", "www. fails in eu, so its clients get another region"},
 		{"a service fails in all regions", both(inState("eu", "down", "www."), inState("us", "down", "www."), map[string]string{`nearcast_service_fail_open{service="www."}`: "1"}),
 			"NearcastFailOpen", "service=www.", "Some or all clients of www. have no working region"},
 		{"the guard keeps a region", both(inState("eu", "kept", "www."), map[string]string{`nearcast_guard_held{service="www.",region="eu"}`: "1"}),

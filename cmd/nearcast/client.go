@@ -50,7 +50,7 @@ func (c *client) target() (addr, token string, err error) {
 	if c.config != "" {
 		cfg, err := readConfig(c.config)
 		if err != nil {
-			return "", "", err
+			return "", "", fmt.Errorf("%w\nTo ask the director anyway, use --server ADDRESS in place of -c", err)
 		}
 		if addr = cfg.adminAddr(); !isLocal(addr) {
 			token = cfg.sharedToken()

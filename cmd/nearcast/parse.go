@@ -40,7 +40,7 @@ func parseConfig(path string) (*document, *Config, error) {
 	d := &document{file: path}
 	var doc yaml.Node
 	if err := yaml.Unmarshal(data, &doc); err != nil {
-		if strings.Contains(err.Error(), "cannot start any token") {
+		if strings.Contains(err.Error(), "cannot start any token") && bytes.ContainsRune(data, '\t') {
 			err = fmt.Errorf("%w. Is there a tab? YAML needs spaces", err)
 		}
 		return nil, nil, fmt.Errorf("%s: %w", path, err)

@@ -38,7 +38,7 @@ STATE of a region can be:
   drained, pinned-down what an operator ordered
   kept                 it fails, but stays in the answers, because the other regions have no room for its clients, or because too many regions would leave
   waiting              it failed or was drained before, and gets no clients until you run "nearcast return" (see failback and together)
-  degraded             some of its services work, and others do not
+  degraded             its services have different states. CAUSE names them
 
 The log also has the state "partly up": the region is up, but an order sends a part of its clients away.`,
 		Example: `  nearcast status -c nearcast.yaml

@@ -135,9 +135,9 @@ groups:
           nearcast:service_region_out
           unless on (job, region) nearcast_region_state{state=~"down|unknown"} == 1
         for: 20s
-        labels: {severity: warning}
+        labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.service }} fails in {{ $labels.region }}, and other services work there"
+          summary: "{{ $labels.service }} fails in {{ $labels.region }}, so its clients get another region"
           description: "Users of the service get another region, which may be farther away. Run 'nearcast status' to see the cause. Often, it is a new version of the service."
           runbook_url: https://github.com/nearcast/nearcast/blob/main/docs/OPERATING.md#nearcastserviceout
 

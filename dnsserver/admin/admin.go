@@ -83,7 +83,7 @@ type Server struct {
 func Listen(o Options) (*Server, error) {
 	ln, err := net.Listen("tcp", o.Addr)
 	if err != nil {
-		return nil, fmt.Errorf("admin address %s cannot be used: %w", o.Addr, err)
+		return nil, fmt.Errorf("admin address %s cannot be used: %w. Does another director run here? Choose another address with listen.admin or --admin", o.Addr, err)
 	}
 	host, err := os.Hostname()
 	if err != nil {

@@ -140,6 +140,9 @@ func (s *Server) give(ctx context.Context, q OrderRequest) (*Order, error) {
 	if p := before.Planned; p != nil && o.Slot() == p.Slot() && !o.TakesBack() && o.Kind != health.PlannedDrain {
 		told.addNote("this order replaces a planned one: " + p.String())
 	}
+	if o.Kind == health.None && before.Shed != nil {
+		told.addNote(fmt.Sprintf("another order is still in force: %v. To end it, run: nearcast shed %s 0%%", before.Shed, o.Region))
+	}
 	for _, other := range s.alsoOut(o) {
 		told.addNote(fmt.Sprintf("at the same time, %s is %v", other.Region, other))
 	}
