@@ -295,3 +295,17 @@ func TestARegionWaitsAfterItsDrain(t *testing.T) {
 		}
 	}
 }
+
+// Only one of two services with one database has failed. While it waits for failback_after, the other one must not return.
+func TestServicesReturnTogetherAfterAWait(t *testing.T) {
+	first, second := service("failover", "us-east", "eu-west"), service("failover", "us-east", "eu-west")
+	first.FailbackAfter = new(time.Minute)
+	second.Name, second.Together = "api", first.Name
+	set := loadSet(t, first, second)
+	v := viewOf(t, set, "us-east up, eu-west up")
+	v.Starts[view.StartKey("us-east", set.Services[1].Name)] = view.Start{}
+	s := steer.Build(steer.Input{Generation: 1, Rankings: steer.Rank(set, world()), View: v})
+	if got, want := answer(s, dns.TypeA, client(amsterdam)), "eu-west 192.0.2.11"; got != want {
+		t.Errorf("the service that never failed answers %s, want %s", got, want)
+	}
+}

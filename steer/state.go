@@ -101,9 +101,14 @@ func memberStates(svc *zones.Service, regions []zones.Region, v *view.View) []me
 	return all
 }
 
-// startOf returns the part of its clients that a region gets by failback_after and slow_start, 0 to 1.
+// startOf returns the part of its clients that a region gets by failback_after and slow_start, 0 to 1. Services that are together wait for each other.
 func startOf(svc *zones.Service, region string, v *view.View) float64 {
 	part := v.Starts.Part(region, svc.Name)
+	if svc.FailbackAfter > 0 && len(v.Starts) > 0 {
+		for _, other := range svc.Together {
+			part = min(part, v.Starts.Part(region, other.Name))
+		}
+	}
 	if part > 0 && !passesOn(svc) {
 		return 1
 	}

@@ -101,7 +101,7 @@ type ServiceConfig struct {
 	//
 	//   - auto: they come back by themselves: see failback_after.
 	//   - manual: they stay in the other region until you run "nearcast return REGION". Until then, the region waits, also when it works again or its drain has ended. Use
-	//     this if the region has a database that can miss the newest data. Only with "steer: failover".
+	//     this if the region has a database that can miss the newest data. Only with "steer: failover". A standby region that had no clients does not wait.
 	//
 	// With manual, it can happen that no region is left, because all of them are down or waiting. Then clients get the first of these that exists:
 	//
@@ -113,8 +113,10 @@ type ServiceConfig struct {
 	// after a drain. Optional, default 0s.
 	FailbackAfter *time.Duration `mapstructure:"failback_after"`
 	// The name of another service in this zone that uses the same database. Example: the service api has "together: www". If one of the two fails in a region, both leave this region. They
-	// also return together. Set failback only in www. The service api uses the same setting. www must have all regions of api, and must not have the key "together" itself. Only with
+	// also return together. Set failback only in www. The service api uses the same setting. www must have all regions of api, in the same order. It must not have the key "together" itself. Only with
 	// "steer: failover". Optional.
+	//
+	// If no region works for both services, each one gets a region in which it works itself. This can be a waiting region with old data. To prevent this, give each service a last_resort.
 	Together string `mapstructure:"together"`
 	// Addresses or a host name that clients get if no region works. Optional: without it, they get answers as if all regions worked.
 	LastResort *LastResortConfig `mapstructure:"last_resort"`

@@ -37,10 +37,31 @@ func (l *loader) groupServices(zone int, d *draft, configs []ServiceConfig, all 
 		case all[at] != nil:
 			if lacks := regionsWithout(configs[at].Regions, c.Regions); lacks != "" {
 				l.report(key, c.Together, "a service with all regions of this one. It lacks "+lacks)
+			} else if !inSameOrder(configs[at].Regions, c.Regions) {
+				l.report(key, c.Together, "a service with the regions of this one in the same order. Otherwise the two use different databases")
 			}
 			s.Manual, s.FailbackAfter, s.Group, all[at].Group = all[at].Manual, all[at].FailbackAfter, all[at].Name, all[at].Name
 		}
 	}
+	groups := map[string][]*Service{}
+	for _, s := range all {
+		if s != nil && s.Group != "" {
+			groups[s.Group] = append(groups[s.Group], s)
+		}
+	}
+	for _, group := range groups {
+		for _, s := range group {
+			s.Together = group
+		}
+	}
+}
+
+// inSameOrder says whether some of the regions are in the same order as in the list of all.
+func inSameOrder(all, some []MemberConfig) bool {
+	position := func(m MemberConfig) int {
+		return slices.IndexFunc(all, func(o MemberConfig) bool { return o.Region == m.Region })
+	}
+	return slices.IsSortedFunc(some, func(a, b MemberConfig) int { return position(a) - position(b) })
 }
 
 // regionsWithout names the regions in others that are not in regions.

@@ -88,9 +88,10 @@ type Service struct {
 	Manual    bool   // a region that failed gets no clients until an operator returns it
 	// FailbackAfter is how long a region that returned gets no clients yet.
 	FailbackAfter time.Duration
-	Group         string   // the service whose name stands for all services that leave a region together; "" if this one leaves alone and returns by itself
-	Members       []Member // in the configuration's order
-	Rules         []Rule   // the first one that matches a client decides before Policy
+	Group         string     // the service whose name stands for all services that leave a region together; "" if this one leaves alone and returns by itself
+	Together      []*Service // all services of Group, also this one
+	Members       []Member   // in the configuration's order
+	Rules         []Rule     // the first one that matches a client decides before Policy
 	// LastResort answers if no region works, with its Addrs or its CNAME. If it is nil, all regions answer.
 	LastResort *Member
 }
