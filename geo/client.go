@@ -91,6 +91,11 @@ var private = []netip.Prefix{
 	netip.MustParsePrefix("::/127"), netip.MustParsePrefix("fc00::/7"), netip.MustParsePrefix("fe80::/10"),
 }
 
+// IsPrivateNetwork tells if all addresses of a network are private.
+func IsPrivateNetwork(n netip.Prefix) bool {
+	return slices.ContainsFunc(private, func(p netip.Prefix) bool { return p.Bits() <= n.Bits() && p.Contains(n.Addr()) })
+}
+
 // Marks of networks whose clients may get other answers than the addresses next to them. A prefix with one answer must
 // not cross their borders.
 const (

@@ -29,7 +29,7 @@ const (
 	bySubnet                    // the client subnet
 	emptySubnet                 // the source address: the client subnet has length 0 (RFC 7871, section 7.1.2)
 	subnetsOff                  // the source address: the service ignores client subnets
-	privateSubnet               // the source address: the client subnet is private, and no override covers it
+	privateSubnet               // the source address: the client subnet is private, and no override or rule covers it
 )
 
 // Client returns the network that decides the service's answer to the asker. It does not allocate.
@@ -44,6 +44,10 @@ func (s *Snapshot) Client(svc *zones.Service, a Asker) Client {
 	default:
 		subnet := geo.NewClient(a.Subnet.Addr(), a.Subnet.Bits())
 		private, same := s.Rankings.Table.IsPrivate(subnet.Addr)
+		if private {
+			named, bits := s.Rankings.services[svc.Index].namesPrivate(subnet.Addr)
+			private, same = !named, max(same, bits)
+		}
 		if !private {
 			return Client{subnet, a.Subnet.Addr(), bySubnet, same}
 		}

@@ -2,6 +2,7 @@ package steer
 
 import (
 	"fmt"
+	"net/netip"
 	"slices"
 
 	"github.com/nearcast/nearcast/geo"
@@ -25,6 +26,28 @@ type ranked struct {
 	rankings   []geo.Ranking  // orders of positions in Service.Members; at least one
 	network    *geo.Map       // network -> ranking; nil: all networks have the first ranking
 	seeds      []uint64       // see seed; by position in Service.Members
+	private    []bool         // by rule: it names a private network; nil if none does
+}
+
+// privateRules returns the value of ranked.private.
+func privateRules(svc *zones.Service) (private []bool) {
+	for _, r := range svc.Rules {
+		private = append(private, slices.ContainsFunc(r.Clients.Networks, geo.IsPrivateNetwork))
+	}
+	if !slices.Contains(private, true) {
+		return nil
+	}
+	return private
+}
+
+// namesPrivate tells if the rule for a private address names private networks. bits is the length of the widest prefix around the address with the same result.
+func (r *ranked) namesPrivate(a netip.Addr) (named bool, bits int) {
+	if r.private == nil {
+		return false, 0
+	}
+	ranking, bits := r.network.Whole.Lookup(a)
+	rule := r.rankings[ranking].Rule
+	return rule >= 0 && r.private[rule], bits
 }
 
 // all returns the positions of all rankings.
@@ -45,7 +68,7 @@ func Rank(set *zones.Set, table *geo.Table) *Rankings {
 	s := &Rankings{Set: set, Table: table, services: make([]ranked, len(set.Services))}
 	shared := map[string]*geo.Map{}
 	for i, svc := range set.Services {
-		r := ranked{preference: preference(svc, set.Regions, lists)}
+		r := ranked{preference: preference(svc, set.Regions, lists), private: privateRules(svc)}
 		if !dependsOnPlace(svc) {
 			r.rankings = []geo.Ranking{r.preference.Rank(geo.Location{})} // the same for all locations
 		} else {

@@ -1,6 +1,8 @@
 package steer_test
 
 import (
+	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 	"testing"
@@ -182,6 +184,25 @@ func TestADrainMovesOnlyTheClientsOfTheRegion(t *testing.T) {
 			if slices.ContainsFunc(f.Moves, func(m steer.Move) bool { return m.From != drained }) {
 				t.Errorf("%s without %s: the forecast moves clients of other regions: %+v", policy, drained, f.Moves[:min(len(f.Moves), 5)])
 			}
+		}
+	}
+}
+
+// A private client subnet does not tell a place, so the resolver's address decides. But a rule can name such a network.
+func TestRuleForAPrivateNetwork(t *testing.T) {
+	svc := service("nearest", "us-east", "eu-west")
+	svc.Rules = []zones.RuleConfig{{Networks: []string{"10.1.0.0/16", "fd00:1::/32"}, Regions: [][]string{{"eu-west"}}, Only: true}}
+	set := loadSet(t, svc)
+	s := build(t, set, "us-east up, eu-west up")
+	for subnet, want := range map[string]string{
+		"10.1.2.0/24": "eu-west for /16",
+		"fd00:1::/56": "eu-west for /32",
+		"10.0.2.0/24": "us-east for /16", // a wider scope would cover the rule's network
+	} {
+		c := s.Client(set.Services[0], steer.Asker{Source: netip.MustParseAddr(newJersey), Subnet: netip.MustParsePrefix(subnet)})
+		p := s.Pick(set.Services[0], dns.TypeA, c, time.Now())
+		if got := fmt.Sprintf("%s for /%d", s.RegionsIn(set.Services[0], &p)[0], c.Scope(p.Scope)); got != want {
+			t.Errorf("%s gets %s, want %s", subnet, got, want)
 		}
 	}
 }
