@@ -38,19 +38,33 @@ type Crowd struct {
 // Crowds returns the world's people by place. The people of a country are spread over its places like its IPv4 addresses. Places without IPv4 addresses have
 // no people.
 func (t *Table) Crowds() []Crowd {
-	type run struct{ first, size uint64 }
-	longest := make([]run, len(t.places.spots))
-	for i, place := range t.net4.values {
-		first := uint64(t.net4.starts[i])
-		if size := uint64(t.net4.last(i)) - first + 1; size > longest[place].size {
-			longest[place] = run{first, size}
-		}
-	}
-	all := []Crowd{}
+	all, clients := []Crowd{}, clientsOf(t.net4, len(t.places.spots))
 	for place, n := range t.people() {
 		if n > 0 {
-			r := longest[place]
-			all = append(all, Crowd{t.places.location(uint32(place)), address(uint32(r.first + r.size/2)), n})
+			all = append(all, Crowd{t.places.location(uint32(place)), clients[place], n})
+		}
+	}
+	return all
+}
+
+// Clients returns one client of each place for each of its address families, also of places without people.
+func (t *Table) Clients() (all []Crowd) {
+	for _, clients := range [][]netip.Addr{clientsOf(t.net4, len(t.places.spots)), clientsOf(t.net6, len(t.places.spots))} {
+		for place, client := range clients {
+			if client.IsValid() {
+				all = append(all, Crowd{Location: t.places.location(uint32(place)), Client: client})
+			}
+		}
+	}
+	return all
+}
+
+// clientsOf returns an address of each place, from the middle of its longest run. It is not valid if the place has none.
+func clientsOf[K key](net *runs[K], places int) []netip.Addr {
+	all, longest := make([]netip.Addr, places), make([]K, places)
+	for i, place := range net.values {
+		if more := net.last(i) - net.starts[i]; more > longest[place] || !all[place].IsValid() {
+			all[place], longest[place] = address(net.starts[i]+more/2+more%2), more
 		}
 	}
 	return all

@@ -17,7 +17,8 @@ type Rankings struct {
 	// Settings are the server's settings for these zones. steer does not use them. They are part of the snapshot so
 	// that a query always sees matching zones and settings.
 	Settings any
-	services []ranked // by Service.Index
+	services []ranked   // by Service.Index
+	places   *geo.Table // Table without the lists of rules
 }
 
 // ranked has the rankings of one service's members.
@@ -61,11 +62,11 @@ func (r *ranked) all() []int {
 
 // Rank ranks the regions of every service. Services share a map if they have the same regions in the same order, and the same policy and rules.
 func Rank(set *zones.Set, table *geo.Table) *Rankings {
-	lists := listsOf(set)
+	lists, places := listsOf(set), table
 	if len(lists.all) > 0 {
 		table = table.WithLists(lists.all)
 	}
-	s := &Rankings{Set: set, Table: table, services: make([]ranked, len(set.Services))}
+	s := &Rankings{Set: set, Table: table, places: places, services: make([]ranked, len(set.Services))}
 	shared := map[string]*geo.Map{}
 	for i, svc := range set.Services {
 		r := ranked{preference: preference(svc, set.Regions, lists), private: privateRules(svc)}
@@ -94,7 +95,23 @@ func CrowdsOfBoth(a, b *Rankings) []geo.Crowd {
 	if slices.ContainsFunc(lists, func(l geo.List) bool { return l.ASNs != nil }) {
 		a, lists = b, listsOf(a.Set).all // only the table of b is sure to have AS numbers
 	}
-	return a.Table.WithLists(lists).Crowds()
+	both := a.Table.WithLists(lists)
+	if !hasIPv6(listsOf(a.Set).all) && !hasIPv6(lists) {
+		return both.Crowds()
+	}
+	// Crowds have only IPv4 addresses. A sample has both families, but misses small networks. So each place also gets one person.
+	const person = 1 / 8e9
+	single := both.Clients()
+	for i := range single {
+		single[i].People = person
+	}
+	return append(a.places.Sample(), single...)
+}
+
+func hasIPv6(lists []geo.List) bool {
+	return slices.ContainsFunc(lists, func(l geo.List) bool {
+		return slices.ContainsFunc(l.Networks, func(n netip.Prefix) bool { return n.Addr().Is6() })
+	})
 }
 
 // sameRanking returns a key for all that decides the map of a service.

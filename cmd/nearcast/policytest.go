@@ -111,7 +111,7 @@ The file has a list of tests:
 A test can also set the load of regions: "load: {eu-west: 120}" means that eu-west would use 120 % of its capacity if it kept all of its clients. Regions without
 a number have no load. First, full regions pass on some of their clients. Then the test looks at the answers.
 
-If client is a place, the test is about all clients there.`,
+If client is a place, the test is about all clients there, with IPv4 and with IPv6.`,
 		Example: `  nearcast test policy_test.yaml -c nearcast.yaml`,
 		Args:    arguments(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -145,6 +145,10 @@ func readPolicyTests(path string) ([]policyTest, error) {
 	if err := d.Decode(&tests); err != nil && !errors.Is(err, io.EOF) {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
+	var more yaml.Node
+	if err := d.Decode(&more); !errors.Is(err, io.EOF) && (err != nil || more.Content[0].Tag != "!!null") {
+		return nil, fmt.Errorf("%s: more text follows after a line with \"---\". Remove this line, so that all tests are in one list", path)
+	}
 	if len(tests) == 0 {
 		return nil, fmt.Errorf("%s: no tests; accepted: a list of tests, as \"nearcast test --help\" shows it", path)
 	}
@@ -153,7 +157,7 @@ func readPolicyTests(path string) ([]policyTest, error) {
 
 // runPolicyTests prints a line for each test that fails, or all results as JSON. It returns an error if any test fails.
 func runPolicyTests(w io.Writer, path string, tests []policyTest, r *steer.Rankings, asJSON bool) error {
-	crowds, results, failed := r.Table.Crowds(), []policyResult{}, 0
+	crowds, results, failed := r.Table.Clients(), []policyResult{}, 0
 	for i := range tests {
 		t := &tests[i]
 		if problem := t.invalid(r.Set); problem != "" {

@@ -84,7 +84,7 @@ with the client subnet of one network there. It assumes that all people of the p
 			}
 			v := r.Assume(a)
 			after := forecastOf(r, v)
-			compare, err := baseline(after, against, cmd.ErrOrStderr())
+			compare, gone, err := baseline(after, against, cmd.ErrOrStderr())
 			if err != nil {
 				return err
 			}
@@ -108,6 +108,9 @@ with the client subnet of one network there. It assumes that all people of the p
 					printLoads(cmd.OutOrStdout(), r.Set, v, a.Loads)
 				}
 				printForecasts(cmd.OutOrStdout(), all, against != "")
+			}
+			if gone != nil && service == "" && maxMoved < 100 {
+				err = errors.Join(err, fmt.Errorf("%s would be gone, so all clients would lose their region. --max-moved allows %g %%", list(gone), maxMoved))
 			}
 			return errors.Join(err, tooMuchMoved(all, maxMoved))
 		},
@@ -139,21 +142,22 @@ func tooMuchMoved(all []*steer.Forecast, percent float64) error {
 type comparison func(*zones.Service) (*steer.Forecast, error)
 
 // baseline returns the comparison of a snapshot with what was before. against is a configuration file, or the address or the name of a DNS server. If it is "", all regions of the same
-// configuration work before the change. told gets a line for each service that cannot be compared.
-func baseline(after *steer.Snapshot, against string, told io.Writer) (comparison, error) {
+// configuration work before the change. told gets a line for each service that cannot be compared. gone has the services that only the older file has.
+func baseline(after *steer.Snapshot, against string, told io.Writer) (_ comparison, gone []string, _ error) {
 	r := after.Rankings
 	crowds := r.Table.Crowds()
 	if against != "" && !isFile(against) {
 		server, err := serverAddress(against)
 		if err != nil {
-			return nil, err
+			return nil, nil, err
 		}
-		return withServer(server, after, crowds, told)
+		compare, err := withServer(server, after, crowds, told)
+		return compare, nil, err
 	}
 	if against != "" {
 		old, err := loadSteering(against)
 		if err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 		if old.Table.Sum() != r.Table.Sum() {
 			crowds = old.Table.Sample() // a place of one database can have several places in the other
@@ -163,12 +167,13 @@ func baseline(after *steer.Snapshot, against string, told io.Writer) (comparison
 		for _, svc := range old.Set.Services {
 			if serviceNamed(r.Set, svc.Name) == nil {
 				fmt.Fprintf(told, "%s is gone: only %s has it\n", svc.Name, against)
+				gone = append(gone, svc.Name)
 			}
 		}
 		r = old
 	}
 	if len(crowds) == 0 {
-		return nil, errNoPeople
+		return nil, nil, errNoPeople
 	}
 	before, known := forecastOf(r, r.Assume(steer.Assumption{})), map[string]*steer.Forecast{}
 	return func(svc *zones.Service) (*steer.Forecast, error) {
@@ -185,7 +190,7 @@ func baseline(after *steer.Snapshot, against string, told io.Writer) (comparison
 		f := *known[key]
 		f.Service = svc.Name
 		return &f, nil
-	}, nil
+	}, gone, nil
 }
 
 // withServer returns the comparison of a snapshot with the answers of a DNS server.
@@ -305,7 +310,7 @@ func ask(ctx context.Context, server, name string, qtype uint16, client netip.Ad
 	reply, err := exchange(ctx, server, q)
 	switch {
 	case err != nil:
-		return nil, false, fmt.Errorf("%s does not answer over TCP: %w", server, err)
+		return nil, false, fmt.Errorf("%s does not answer DNS queries over TCP: %w", server, err)
 	case reply.Rcode == dns.RcodeNameError:
 		return nil, false, errNoName
 	case reply.Rcode != dns.RcodeSuccess:

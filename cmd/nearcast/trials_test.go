@@ -113,6 +113,7 @@ func TestTrialsWithLoads(t *testing.T) {
 		"test.yaml":   "- {service: near.geo.example.com, client: {country: DE}, load: {eu-west: 160}, expect: eu-west}\n",
 		"wrong.yaml":  "- {service: near.geo.example.com, client: {country: DE}, load: {eu: 160}, expect: eu-west}\n",
 		"twice.yaml":  "- {a: 1, a: 2}\n",
+		"two.yaml":    "- {service: near.geo.example.com, client: {country: DE}, expect: eu-west}\n---\n- {}\n",
 		"enough.yaml": "- {service: near.geo.example.com, client: {country: DE}, load: {eu-west: 60}, expect: eu-west}\n",
 	})
 	in := func(name string) string { return filepath.Join(filepath.Dir(path), name) }
@@ -124,6 +125,7 @@ func TestTrialsWithLoads(t *testing.T) {
 		{[]string{"test", in("test.yaml"), "-c", in("without.yaml")}, "1 tests passed"},
 		{[]string{"test", in("enough.yaml"), "-c", path}, "1 tests passed"},
 		{[]string{"test", in("wrong.yaml"), "-c", path}, `load: "eu" is not one of the regions us-east, eu-west`},
+		{[]string{"test", in("two.yaml"), "-c", path}, "so that all tests are in one list"},
 		{[]string{"test", in("twice.yaml"), "-c", path}, "line 1: a key for the second time"},
 		{[]string{"simulate", "-c", path, "--load", "eu-west=160"}, "eu-west  160 %        80 %"},
 		{[]string{"simulate", "-c", in("without.yaml"), "--load", "eu-west=160"}, "eu-west  160 %        160 %       no clients"},
@@ -214,7 +216,28 @@ func TestSimulateAgainstAnOlderFile(t *testing.T) {
 	if got := try(t, "simulate", "-c", in("few.yaml"), "--against", path); !strings.Contains(got, "shared.geo.example.com. is gone: only "+path+" has it") {
 		t.Errorf("the comparison does not say that a service is gone: %s", got)
 	}
+	if got := try(t, "simulate", "-c", in("few.yaml"), "--against", path, "--max-moved", "5"); !strings.Contains(got, "error: shared.geo.example.com., ") {
+		t.Errorf("services are gone, and the command does not fail: %s", got)
+	}
 	if got := try(t, "simulate", "-c", path, "--json"); !strings.Contains(got, `"moves": []`) || strings.Contains(got, "null") {
 		t.Errorf("want an empty list of moves, and no null, in %s", got)
+	}
+}
+
+// A rule sends German IPv6 clients away before the rule for their country. A test and a comparison must both show it.
+func TestTrialsSeeIPv6Clients(t *testing.T) {
+	t.Parallel()
+	rules := "rules: [{networks: ['2003::/19'], regions: [us-east]}, {countries: [DE], regions: [eu-west], only: true}],"
+	path := layout(t, map[string]string{"nearcast.yaml": trialConfig, "geo.example.com.zone": testZone,
+		"rule.yaml": strings.Replace(trialConfig, "{name: near,", "{name: near, "+rules, 1),
+		"test.yaml": "- {service: near.geo.example.com, client: {country: DE}, expect: eu-west}\n"})
+	in := func(name string) string { return filepath.Join(filepath.Dir(path), name) }
+	if got := try(t, "test", in("test.yaml"), "-c", in("rule.yaml")); !strings.Contains(got, "client 2003:") {
+		t.Errorf("the test does not name an IPv6 client: %s", got)
+	}
+	for _, files := range [][2]string{{in("rule.yaml"), path}, {path, in("rule.yaml")}} {
+		if got := try(t, "simulate", "-c", files[0], "--against", files[1], "--service", "near.geo.example.com", "--max-moved", "0.05"); !strings.Contains(got, "error: near.") {
+			t.Errorf("too few people move: %s", got)
+		}
 	}
 }
