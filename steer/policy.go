@@ -73,10 +73,18 @@ func weighByFree(svc *zones.Service, regions []zones.Region, v *view.View, all [
 			free[j] = r.Free
 		}
 	}
-	middle := slices.Sorted(slices.Values(free))[(len(free)-1)/2]
-	for j := range all {
-		all[j].weight *= min(max(free[j], middle/mostByFree), middle*mostByFree)
+	for j, part := range nearTheMiddle(free) {
+		all[j].weight *= part
 	}
+}
+
+// nearTheMiddle limits the free parts of some regions by mostByFree. It overwrites them.
+func nearTheMiddle(free []float64) []float64 {
+	middle := slices.Sorted(slices.Values(free))[(len(free)-1)/2]
+	for j := range free {
+		free[j] = min(max(free[j], middle/mostByFree), middle*mostByFree)
+	}
+	return free
 }
 
 // describePick says, for explanations, how a service chose the region for a client network.

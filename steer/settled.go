@@ -22,15 +22,17 @@ const (
 // A cohort is a part of a service's clients. All of them can get the same regions, in the same order.
 type cohort struct {
 	load   float64
-	usual  uint16        // the member that they get if all regions work
-	groups [][]candidate // the nearest one first
-	set    int           // position of all of their regions in balance.sets
+	usual  uint16         // the member that they get if all regions work
+	groups [][]candidate  // the nearest one first
+	set    int            // position of all of their regions in balance.sets
+	byFree *zones.Service // the service, if free capacity decides how its regions share the clients; otherwise nil
 }
 
 // A candidate is a region that a cohort can get.
 type candidate struct {
 	region  int
 	weight  float64
+	member  uint16  // position in Service.Members
 	allowed float64 // see memberState
 	guests  bool    // the clients prefer another region
 	keeps   bool    // the region passes on no clients of this service
@@ -44,6 +46,7 @@ type balance struct {
 	overflow []health.Overflow
 	fixed    []float64 // the load of clients that are in no cohort
 	load     []float64
+	free     []float64 // the part of the capacity that agents report as free; nil: clients of least-load stay in their usual region
 }
 
 func newBalance(regions []zones.Region) *balance {
@@ -93,7 +96,11 @@ func (b *balance) add(svc *zones.Service, r *ranked, rankings []int, states []me
 					b.sets = append(b.sets, surroundingsOf(svc, ranking, states, f))
 				}
 				at, known[k] = len(b.cohorts), len(b.cohorts)
-				b.cohorts = append(b.cohorts, cohort{usual: j, groups: candidates(svc, g, states, j), set: sets[ranking.Rule]})
+				c := cohort{usual: j, groups: candidates(svc, g, states, j), set: sets[ranking.Rule]}
+				if b.free != nil && NeedsLoad(svc) {
+					c.groups, c.byFree = candidates(svc, g, states, LastResort), svc // no region comes first
+				}
+				b.cohorts = append(b.cohorts, c)
 			}
 			b.cohorts[at].load += load
 		}
@@ -118,7 +125,7 @@ func candidates(svc *zones.Service, g priorityGroups, states []memberState, usua
 		var first, others []candidate
 		for _, j := range g.members[lo:hi] {
 			s := &states[j]
-			c := candidate{region: svc.Members[j].Region, weight: usualWeight(svc, j), allowed: s.allowed, guests: g.areGuests(lo), keeps: s.overflow == 0}
+			c := candidate{region: svc.Members[j].Region, member: j, weight: usualWeight(svc, j), allowed: s.allowed, guests: g.areGuests(lo), keeps: s.overflow == 0}
 			if g.failOpen {
 				c.allowed, c.keeps = 1, true
 			}
@@ -208,7 +215,7 @@ func (b *balance) settle() {
 		if round == 0 {
 			continue // the levels were not known yet
 		}
-		changed := 0.0
+		changed := b.followFree()
 		for i, r := range b.regions {
 			m, was := movable[i], b.overflow[i]
 			room := r.Capacity
@@ -222,6 +229,32 @@ func (b *balance) settle() {
 			return
 		}
 	}
+}
+
+// followFree moves the free parts towards what the loads leave, as agents do, and gives the cohorts their new weights. It returns the largest difference that was left.
+func (b *balance) followFree() (differs float64) {
+	for i, was := range b.free {
+		if r := b.regions[i]; r.ReadsLoad {
+			part := health.FreePart(b.load[i], r.Capacity)
+			b.free[i], differs = was+min(part, was)/2*(part-was), max(differs, math.Abs(part-was))
+		}
+	}
+	for _, c := range b.cohorts {
+		if c.byFree == nil {
+			continue
+		}
+		free := make([]float64, len(c.byFree.Members))
+		for j, m := range c.byFree.Members {
+			free[j] = b.free[m.Region]
+		}
+		nearTheMiddle(free)
+		for _, group := range c.groups {
+			for i, to := range group {
+				group[i].weight = usualWeight(c.byFree, to.member) * free[to.member]
+			}
+		}
+	}
+	return differs
 }
 
 func (b *balance) levelOf(set []int) float64 {
@@ -279,6 +312,9 @@ func (r *Rankings) settleLoads(v *view.View, loads map[string]float64) {
 		}
 	}
 	b := newBalance(r.Set.Regions)
+	if slices.ContainsFunc(r.Set.Services, NeedsLoad) {
+		b.free = slices.Repeat([]float64{1}, len(r.Set.Regions))
+	}
 	for _, c := range crowds {
 		b.add(c.svc, &r.services[c.svc.Index], r.services[c.svc.Index].all(), now[c.svc.Index], c.usual, func(ranking int, usual uint16) float64 {
 			n, region := c.services*c.people[ranking]*c.usual[ranking][usual], c.svc.Members[usual].Region
@@ -292,6 +328,9 @@ func (r *Rankings) settleLoads(v *view.View, loads map[string]float64) {
 	for i, region := range r.Set.Regions {
 		at := v.Regions[region.Name]
 		at.Load, at.HasLoad, at.Overflow = b.load[i], true, b.overflow[i]
+		if b.free != nil {
+			at.Free = b.free[i]
+		}
 	}
 }
 

@@ -76,3 +76,9 @@ func (o Overflow) Encode() uint16 {
 func DecodeOverflow(reported uint16) Overflow {
 	return allClients * Overflow(max(reported, 1)-1) / (math.MaxUint16 - 1)
 }
+
+// LeastFree is the free part of a full region. It still gets some clients of a service with least-load. Otherwise it would get all of them back at once.
+const LeastFree = 0.05
+
+// FreePart returns the part of a capacity that counts as free.
+func FreePart(load, capacity float64) float64 { return min(max(1-load/capacity, LeastFree), 1) }

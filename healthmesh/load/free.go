@@ -3,6 +3,8 @@ package load
 import (
 	"math"
 	"time"
+
+	"github.com/nearcast/nearcast/healthmesh/health"
 )
 
 // A region's free capacity decides how many clients it gets from services with "steer: least-load". Its clients follow late: resolvers keep old answers until the
@@ -13,7 +15,6 @@ import (
 const (
 	freePause  = 5 * time.Minute // between changes. Clients follow within a TTL and the time that their connections last
 	freeSmooth = time.Minute     // time constant of the average load
-	leastFree  = 0.05            // a full region still gets some clients. Otherwise it would get all of them back at once
 	freeStep   = 0.02            // smaller relative changes are not reported, because each one moves clients
 )
 
@@ -35,7 +36,7 @@ func (f *free) update(load, capacity float64, lasted time.Duration) (changed boo
 		return false
 	}
 	f.since = 0
-	part, was := min(max(1-f.load/capacity, leastFree), 1), float64(f.reported)/math.MaxUint16
+	part, was := health.FreePart(f.load, capacity), float64(f.reported)/math.MaxUint16
 	next := was + part*(part-was)
 	if first {
 		next = part
