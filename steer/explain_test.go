@@ -46,7 +46,7 @@ func TestExplanations(t *testing.T) {
 		{"no client subnets", noECS, up, "www", dns.TypeA, amsterdam + "/32", "eu-west",
 			[]string{"client 193.0.6.139, the address that sends the query: this service ignores client subnets (ecs: off)"}},
 		{"a private client", service("nearest", three...), up, "www", dns.TypeA, "10.1.2.0/24", "",
-			[]string{"client 10.1.2.0. The client subnet 10.1.2.0/24 is private and not in geo.overrides, so the resolver's address decides"}},
+			[]string{"client 10.1.2.0. The client subnet 10.1.2.0/24 is private, and neither a rule nor geo.overrides names it, so the resolver's address decides"}},
 		{"unknown place", service("nearest", three...), up, "www", dns.TypeA, "0.0.0.1/32", "",
 			[]string{"rank nearest, but the client's place is unknown: "}},
 	} {

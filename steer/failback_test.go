@@ -260,9 +260,10 @@ func TestOneRegionMakesNobodyWait(t *testing.T) {
 // A service leaves its first region because another service fails there. It does not come back by itself, although this region is only the standby of the
 // other service.
 func TestARegionWaitsForAllServicesOfAGroup(t *testing.T) {
-	accounts := service("failover", "eu-west", "us-east")
+	accounts := service("failover", "us-east", "eu-west")
 	accounts.Name, accounts.Together = "accounts", "www"
-	accounts.Regions[0].Addresses, accounts.Regions[1].Addresses = []string{"192.0.2.111"}, []string{"192.0.2.101"}
+	accounts.Rules = []zones.RuleConfig{{Networks: []string{"0.0.0.0/0", "::/0"}, Regions: [][]string{{"eu-west"}}}}
+	accounts.Regions[0].Addresses, accounts.Regions[1].Addresses = []string{"192.0.2.101"}, []string{"192.0.2.111"}
 	set := loadSet(t, manual("us-east", "eu-west"), accounts)
 	m := newWaitingMesh(t, set, steer.Rank(set, world()))
 	for _, view := range []string{"us-east up 192.0.2.101=down, eu-west up", "us-east up, eu-west up"} {

@@ -51,15 +51,15 @@ func TestLoadsSettle(t *testing.T) {
 
 // A service with least-load gives fewer clients to a region that another service fills.
 func TestForecastsKnowLeastLoad(t *testing.T) {
-	shared, active := service("least-load", "us-west", "eu-west"), service("failover", "eu-west", "us-west")
+	shared, active := service("least-load", "us-west", "us-east"), service("failover", "us-east", "us-west")
 	active.Name = "pay"
 	set := loadSet(t, shared, active)
 	for i := range set.Regions {
 		set.Regions[i].ReadsLoad = true
 	}
-	v := steer.Rank(set, world()).Assume(steer.Assumption{Loads: map[string]float64{"us-west": 0.25, "eu-west": 0.75}})
-	// Both have the same capacity. pay brings 0.5 to eu-west, and the other 0.5 are shared by what is free: 2 to 1.
-	for region, want := range map[string]float64{"us-west": 1. / 3, "eu-west": 2. / 3} {
+	v := steer.Rank(set, world()).Assume(steer.Assumption{Loads: map[string]float64{"us-west": 0.25, "us-east": 0.75}})
+	// Both have the same capacity. pay brings 0.5 to us-east, and the other 0.5 are shared by what is free: 2 to 1.
+	for region, want := range map[string]float64{"us-west": 1. / 3, "us-east": 2. / 3} {
 		r := v.Regions[region]
 		if use := r.Load / set.Regions[0].Capacity; math.Abs(use-want) > 0.01 || math.Abs(r.Free-(1-want)) > 0.01 {
 			t.Errorf("%s uses %.2f of its capacity and reports %.2f as free, want %.2f and the rest", region, use, r.Free, want)

@@ -177,7 +177,7 @@ func (c *Client) explain(a Asker) string {
 	case subnetsOff:
 		return source + ": this service ignores client subnets (ecs: off)"
 	case privateSubnet:
-		return fmt.Sprintf("%v. The client subnet %v is private and not in geo.overrides, so the resolver's address decides", a.Source, a.Subnet)
+		return fmt.Sprintf("%v. The client subnet %v is private, and neither a rule nor geo.overrides names it, so the resolver's address decides", a.Source, a.Subnet)
 	}
 	return source
 }

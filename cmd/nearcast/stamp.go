@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"slices"
@@ -55,13 +56,14 @@ func stampFiles(files []string) string {
 	return b.String()
 }
 
-// changedFile names the first file that differs between two stamps.
-func changedFile(before, after string) string {
+// changedFiles names the files that differ between two stamps.
+func changedFiles(before, after string) string {
+	var names []string
 	for line := range strings.Lines(after) {
 		if !strings.Contains(before, line) {
 			name, _, _ := strings.Cut(line, ": ")
-			return name
+			names = append(names, name)
 		}
 	}
-	return "the list of files"
+	return cmp.Or(list(names), "the list of files")
 }

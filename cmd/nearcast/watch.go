@@ -116,7 +116,7 @@ func (w *watcher) run(ctx context.Context, read filesRead) {
 			look = nil
 			_ = w.folders(files) // a missing folder may exist by now
 			if now := stampFiles(files); now != stamp {
-				w.askReload("a change of " + changedFile(stamp, now))
+				w.askReload("a change of " + changedFiles(stamp, now))
 				stamp = now
 			}
 		case <-w.hup:
