@@ -16,6 +16,7 @@ const overruleAfter = 3 * time.Second
 //	own agents              other regions                                    the endpoint is
 //	any                     two or more, and all, get no connection          unreachable (see getNoConnection)
 //	works                   anything else                                    up
+//	exec or min_live fails  two or more, and most, get no connection         unreachable
 //	fails                   two or more, and most, found it up since then    up, and other regions overrule its own agents
 //	works, but held down    anything else                                    up if it was: a hold-down takes nothing out
 //	fails, or held down     anything else                                    as its own agents find it
@@ -40,6 +41,10 @@ func decide(t *PlanEndpoint, own, others votes, was Endpoint, now time.Time) (e 
 	switch ownUp, ownFailing := own.count(health.Up), own.failing(); {
 	case ownUp > ownFailing:
 		return own.first(health.Up).endpoint(), true
+	case ownFailing > 0 && ownUp == 0 && own.failure().e.Reason.Kind() == health.InnerFailure && others.count(health.Unreachable) >= max(2, len(others)/2+1):
+		e := others.seen(others.first(health.Unreachable)) // a failed program does not show if there is a connection
+		e.Reason += "; its own agents: " + own.failure().endpoint().Reason
+		return e, true
 	case ownFailing > 0:
 		return decideFailing(own.failure(), others, was, t.Rising, now), true
 	case len(others) == 0:

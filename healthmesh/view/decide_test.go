@@ -94,6 +94,8 @@ func Test_what_agents_find_decides_what_an_endpoint_is(t *testing.T) {
 		{"gets no connection for one of its two agents", "up, unreachable", "", "down: connection refused"},
 		{"gets no connection for all of its agents", "unreachable, unreachable", "eu down", "unreachable: connection refused"},
 		{"a program fails, which others cannot run", "down (exit 1)", "eu up, us up, asia up", "down: exit 1"},
+		{"a program fails, and most others get no connection", "down (exit 1)", "eu unreachable, us unreachable, asia up", "unreachable: connection refused, seen from eu, us; its own agents: exit 1"},
+		{"a program fails, and half of the others get no connection", "down (exit 1)", "eu unreachable, us unreachable, asia up, africa up", "down: exit 1"},
 		{"too few backends work, which others do not know", "down (too few servers work: 20 % of the capacity is left)", "eu up, us up, asia up", "down: too few servers work: 20 % of the capacity is left"},
 		{"a program fails for one agent, and a request for the other", "down, down (exit 1)", "eu up, us up", "down: exit 1"},
 
