@@ -3,6 +3,7 @@ package healthmesh
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"maps"
 	"net"
@@ -11,6 +12,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/hashicorp/memberlist"
@@ -58,6 +60,9 @@ type transport struct {
 
 func newTransport(at netip.AddrPort, log *slog.Logger) (*transport, error) {
 	under, err := listen(at, log)
+	if errors.Is(err, syscall.EADDRINUSE) {
+		return nil, fmt.Errorf("%w. Does another node run here? Give each node its own port, with mesh.listen or --mesh", err)
+	}
 	if err != nil {
 		return nil, err
 	}

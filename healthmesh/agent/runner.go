@@ -385,7 +385,7 @@ func (a *checker) updateEndpoint(s *checkedEndpoint, r result, before health.Sta
 		return a.combineChecks(s, r.at, a.o.Log, r.Text)
 	}
 	if w := r.runner; w.state != before {
-		a.o.Log.Info("check", withText(r.Text, "endpoint", s.Name, "type", w.check.Type, "before", before.String(), "after", w.state.String(), "cause", w.reason.String())...)
+		a.o.Log.Info("check", withText(r.Text, "endpoint", s.Name, "check", w.check.Summary(), "before", before.String(), "after", w.state.String(), "cause", w.reason.String())...)
 	}
 	return a.combineChecks(s, r.at, a.o.Log, "")
 }
