@@ -114,6 +114,14 @@ func TestLoadSettles(t *testing.T) {
 	}
 }
 
+// The demand doubles everywhere at once, so all regions are full.
+func TestAllDemandDoubles(t *testing.T) {
+	testhelp.Long(t)
+	synctest.Test(t, func(t *testing.T) {
+		run(t, scenario{use: 0.45, end: event + 450, demand: func(s, _ int) float64 { return float64(1 + min(s/event, 1)) }}).check(t, bounds)
+	})
+}
+
 // Directors cannot see which resolvers are large. With bad luck, several large ones get the same region. These bounds are for such cases.
 var unlucky = figures{flooded: 1.2, settled: 1.2, uneven: 0.1, farther: 1.25, turns: 3}
 
