@@ -181,7 +181,7 @@ func (c *eventLoop) openKeyring(message []byte, by sender) {
 }
 
 // answerOffer lets a director get an offer, after its own offer was for an earlier process of this node. If both have restarted, and have different keys, neither can learn the
-// other's new card in another way. Anybody can repeat a card, so this proves nothing, and does not replace a newer card.
+// other's new card in another way. Anybody can repeat a card, so it is no proof of life. Only a newer card counts.
 func (c *eventLoop) answerOffer(from memberlist.Node) {
 	known, isPeer := c.membership.peers[from.Name].node()
 	noted := c.keys.offer.lacking[from.Name]

@@ -82,7 +82,7 @@ const (
 type sourceType struct {
 	name string
 	keys []string // the keys that it reads, except url
-	urls []string // the schemes of its URL; none: it reads the agent's host, and this load moves no clients by default
+	urls []string // the schemes of its URL; nil if it reads the agent's host: see GrowsWithClients
 	open opener
 }
 
