@@ -119,7 +119,7 @@ func (c *eventLoop) noteGone(before []memberlist.Node) {
 		case left:
 			c.logOf(name).Log(slog.LevelInfo, "a node left the mesh", "member", name)
 		default:
-			c.logOf(name).Log(slog.LevelWarn, "a node is gone without leaving the mesh: look if it runs, and if this node can reach it", "member", name)
+			c.logOf(name).Log(slog.LevelWarn, "a node disappeared without a normal stop: see if it runs, and if you can reach it from this machine", "member", name)
 		}
 	}
 	for name := range is {

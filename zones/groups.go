@@ -38,7 +38,7 @@ func (l *loader) groupServices(zone int, d *draft, configs []ServiceConfig, all 
 			if lacks := regionsWithout(configs[at].Regions, c.Regions); lacks != "" {
 				l.report(key, c.Together, "a service with all regions of this one. It lacks "+lacks)
 			} else if !inSameOrder(configs[at].Regions, c.Regions) {
-				l.report(key, c.Together, "a service with the regions of this one in the same order. Otherwise the two use different databases")
+				l.report(key, c.Together, "a service that lists the regions in the same order. Otherwise the two services would prefer different regions")
 			}
 			s.Manual, s.FailbackAfter, s.Group, all[at].Group = all[at].Manual, all[at].FailbackAfter, all[at].Name, all[at].Name
 		}

@@ -291,7 +291,7 @@ func TestLoadTellsEachProblemOnce(t *testing.T) {
 		{service(func(s *ServiceConfig) { s.Failback = "never" }), svc + ".failback = never: auto or manual"},
 		{service(func(s *ServiceConfig) { s.Failback = "manual" }), svc + ".failback = manual: auto, or manual if steer is failover"},
 		{together("mail", nil), "zones[0].services[3].together = mail: the name of another service in geo.example.com."},
-		{together("www", func(_, s *ServiceConfig) { s.Regions = []MemberConfig{s.Regions[1], s.Regions[0]} }), "zones[0].services[3].together = www: a service with the regions of this one in the same order"},
+		{together("www", func(_, s *ServiceConfig) { s.Regions = []MemberConfig{s.Regions[1], s.Regions[0]} }), "zones[0].services[3].together = www: a service that lists the regions in the same order"},
 		{together("accounts", nil), "zones[0].services[3].together = accounts: the name of another service, not its own"},
 		{together("www", func(_, s *ServiceConfig) { s.Failback = "auto" }), "zones[0].services[3].together = www: together without failback and failback_after, because those of www"},
 		{service(func(s *ServiceConfig) { s.FailbackAfter = new(time.Duration(-1)) }), svc + ".failback_after = -1ns: 0s to 12h, and only with failback auto"},

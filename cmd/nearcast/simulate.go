@@ -110,7 +110,7 @@ with the client subnet of one network there. It assumes that all people of the p
 				printForecasts(cmd.OutOrStdout(), all, against != "")
 			}
 			if gone != nil && service == "" && maxMoved < 100 {
-				err = errors.Join(err, fmt.Errorf("%s would be gone, so all clients would lose their region. --max-moved allows %g %%", list(gone), maxMoved))
+				err = errors.Join(err, fmt.Errorf("the new configuration lacks these services: %s. This counts as moving all of their clients, but --max-moved allows only %g %%", list(gone), maxMoved))
 			}
 			return errors.Join(err, tooMuchMoved(all, maxMoved))
 		},

@@ -216,7 +216,7 @@ func TestSimulateAgainstAnOlderFile(t *testing.T) {
 	if got := try(t, "simulate", "-c", in("few.yaml"), "--against", path); !strings.Contains(got, "shared.geo.example.com. is gone: only "+path+" has it") {
 		t.Errorf("the comparison does not say that a service is gone: %s", got)
 	}
-	if got := try(t, "simulate", "-c", in("few.yaml"), "--against", path, "--max-moved", "5"); !strings.Contains(got, "error: shared.geo.example.com., ") {
+	if got := try(t, "simulate", "-c", in("few.yaml"), "--against", path, "--max-moved", "5"); !strings.Contains(got, "error: the new configuration lacks these services: shared.geo.example.com., ") {
 		t.Errorf("services are gone, and the command does not fail: %s", got)
 	}
 	if got := try(t, "simulate", "-c", path, "--json"); !strings.Contains(got, `"moves": []`) || strings.Contains(got, "null") {

@@ -227,7 +227,7 @@ func (l *loaded) warnOfFamilies(d *document, key string, svc *zones.Service) {
 			}
 		}
 		if with == "" && svc.LastResort != nil && slices.ContainsFunc(svc.LastResort.Addrs, family.has) {
-			d.warn(key+".last_resort", fmt.Sprintf("no client gets its %s addresses, because no region of %s has such an address. Remove them", family.name, svc.Name))
+			d.warn(key+".last_resort", fmt.Sprintf("the %s addresses in last_resort are never used, because no region of %s has an %[1]s address. Remove them from last_resort", family.name, svc.Name))
 		}
 		if with != "" && without != "" {
 			d.warn(key, fmt.Sprintf(`%s has %s addresses in %s and none in %s. Resolvers may cache "none" for all of their clients. Give %[2]s addresses to all regions, or to none`,
