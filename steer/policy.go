@@ -37,7 +37,8 @@ func passesOn(svc *zones.Service) bool { return !policyOf(svc).keeps }
 
 // dependsOnPlace tells if a service ranks its regions by the place of the client.
 func dependsOnPlace(svc *zones.Service) bool {
-	return policyOf(svc).rankBy == geo.GreatCircle || svc.Rules != nil
+	by := policyOf(svc).rankBy
+	return by != geo.None && by != geo.Position || svc.Rules != nil
 }
 
 // periodOf returns the seconds after which a client network gets the next region, 0 if it keeps its region.
