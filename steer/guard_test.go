@@ -61,7 +61,7 @@ func TestKeptRegion(t *testing.T) {
 	if us := status.Regions[0]; us.State != "kept" || us.Cause != cause {
 		t.Errorf("us-east is %s: %s; want kept: %s", us.State, us.Cause, cause)
 	}
-	if want := "www.geo.example.com. in us-east: " + cause + "; try the service yourself. If it works, correct the health check. Otherwise repair the region. If overloaded regions are better than these errors, run: nearcast pin us-east down --force (this also takes it out for api.geo.example.com, where it works)"; len(status.Warnings) != 1 || status.Warnings[0] != want {
+	if want := "www.geo.example.com. in us-east: " + cause + "; try the service yourself. If it works, correct the health check. Otherwise repair the region. To move its clients, even if this overloads the other regions, run: nearcast pin us-east down --force (this also takes it out for api.geo.example.com, where it works)"; len(status.Warnings) != 1 || status.Warnings[0] != want {
 		t.Errorf("warnings %q, want %q", status.Warnings, want)
 	}
 	e, err := s.Explain(v, "www.geo.example.com.", dns.TypeA, asker(newJersey+"/32"))

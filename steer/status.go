@@ -122,7 +122,7 @@ func (s *Snapshot) warnings(v *view.View, svc *zones.Service, working [][]string
 			}
 		case Kept:
 			answers = true
-			text := fmt.Sprintf("%s in %s: %s; try the service yourself. If it works, correct the health check. Otherwise repair the region. If overloaded regions are better than these errors, run: nearcast pin %s down --force", svc.Name, region, s.cause(v, svc, j), region)
+			text := fmt.Sprintf("%s in %s: %s; try the service yourself. If it works, correct the health check. Otherwise repair the region. To move its clients, even if this overloads the other regions, run: nearcast pin %s down --force", svc.Name, region, s.cause(v, svc, j), region)
 			if others := working[svc.Members[j].Region]; others != nil {
 				text += " (this also takes it out for " + listed(others) + ", where it works)"
 			}

@@ -42,7 +42,7 @@ The column FULLEST REGION shows the region that then has the highest load. For t
 The command cannot find these mistakes:
 
   - A rule lists several country codes, and one of them is wrong. "nearcast check" warns of it.
-  - The last_resort is a server in a lost region, and has a private address, such as 10.0.0.1. Servers in other regions have this address, too. The command cannot tell which server you mean. So it counts the last_resort as working.
+  - Several regions use the same private address, such as 10.0.0.1, and the last_resort has this address. The command cannot tell which region you mean. So it counts the last_resort as working, even if its region is lost.
   - The last_resort is a host name outside of this file, and its server is in one of the regions.`,
 		Example: `  nearcast prove -c nearcast.yaml
   nearcast prove -c nearcast.yaml --load 60`,
