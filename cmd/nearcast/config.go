@@ -34,8 +34,8 @@ type Config struct {
 	// name of the token. The token has 16 to 256 bytes without spaces; "openssl rand -hex 16" makes one. A line can also have only a
 	// token. Then the name is "admin", and the role is operate. A line that begins with "#" is a comment.
 	//
-	// If any token has the role read, clients on other hosts need a token for everything, also for metrics. Only /healthz,
-	// /readyz and the description of the API stay open. If no token has the role read, everybody who reaches the address can read. Clients on the director's host never need
+	// If any token has the role read, or if the file is empty, clients on other hosts need a token for everything, also for metrics. Only /healthz,
+	// /readyz and the description of the API stay open. Otherwise, everybody who reaches the address can read. Clients on the director's host never need
 	// a token. If you change the file, the directors read it again. Optional: without it, only clients on the director's host can
 	// give orders.
 	AdminTokenFile string `mapstructure:"admin_token_file"`

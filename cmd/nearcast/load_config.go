@@ -71,11 +71,7 @@ func (s source) load(prev *loaded) (*loaded, error) {
 	began := time.Now()
 	d, c, err := parseConfig(s.path)
 	if err != nil {
-		files := []string{s.path}
-		if prev != nil && prev.AdminTokenFile != "" {
-			files = append(files, prev.AdminTokenFile) // see reloadTokens
-		}
-		return nil, refusal{errors.Join(err, explainDenied(files, nil)), readSince(began, files...)}
+		return nil, refusal{errors.Join(err, explainDenied([]string{s.path}, nil)), readSince(began, prev.withTokens([]string{s.path})...)}
 	}
 	dir, err := filepath.Abs(filepath.Dir(s.path))
 	if err != nil {
@@ -141,7 +137,7 @@ func (s source) load(prev *loaded) (*loaded, error) {
 	}
 	l.filesRead = readSince(began, l.files...)
 	if err := d.err(); err != nil {
-		return nil, refusal{errors.Join(err, explainDenied(l.files, l.secrets(l.dir))), l.filesRead}
+		return nil, refusal{errors.Join(err, explainDenied(l.files, l.secrets(l.dir))), readSince(began, prev.withTokens(l.files)...)}
 	}
 	l.limitGeo(prev)
 	l.plan.Digest = l.digest()
@@ -160,6 +156,14 @@ const (
 	keyFile  = "mesh.key_file"
 	identity = "mesh.identity"
 )
+
+// withTokens adds the file with the tokens in use to the files of a refused configuration. A change of it must still have an effect: see reloadTokens. l can be nil.
+func (l *loaded) withTokens(files []string) []string {
+	if l == nil || l.tokens == nil {
+		return files
+	}
+	return append(slices.Clone(files), l.AdminTokenFile)
+}
 
 // loadTokens reads the tokens of the API. Agents have no API.
 func (l *loaded) loadTokens(report zones.Reporter) {

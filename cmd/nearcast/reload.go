@@ -50,10 +50,11 @@ func (d *director) reload(ctx context.Context, by admin.Caller, acceptGeo bool) 
 		prev.table, accepted = nil, "; the geographic data was accepted"
 	}
 	why := "the configuration on disk has errors, and an older one stays in use: "
+	began := time.Now()
 	next, err := d.source.load(&prev)
 	if err == nil {
 		if err = d.loaded.newFolders(next); err != nil {
-			why, err = "restart this director, so that it uses the configuration on disk: ", refusal{err, next.filesRead}
+			why, err = "restart this director, so that it uses the configuration on disk: ", refusal{err, readSince(began, d.loaded.withTokens(next.files)...)}
 		}
 	}
 	if err != nil {
@@ -68,6 +69,7 @@ func (d *director) reload(ctx context.Context, by admin.Caller, acceptGeo bool) 
 	if err := d.use(ctx, next); err != nil {
 		return err
 	}
+	d.tokens.Store(&next.tokens)
 	d.saveGeo()
 	if next.refusedGeo != "" && next.refusedGeo != prev.refusedGeo {
 		d.log.Warn(next.refusedGeo)
@@ -139,7 +141,6 @@ func (d *director) use(ctx context.Context, next *loaded) error {
 	d.dns.Reloaded(d.loaded.Set, next.Set)
 	prev := d.loaded
 	d.loaded = next
-	d.tokens.Store(&next.tokens)
 	d.afterChange(prev)
 	return nil
 }

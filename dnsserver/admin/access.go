@@ -41,7 +41,7 @@ func (s *Server) allow(role Role, next http.Handler) http.Handler {
 		case token != nil:
 			s.refuse(w, r, http.StatusForbidden, "the token "+token.Name+" is only for reading. Use one with the role operate")
 			return
-		case !isLocal(r) && len(s.o.Tokens()) == 0:
+		case !isLocal(r) && s.o.Tokens() == nil:
 			s.refuse(w, r, http.StatusForbidden, "this director accepts orders only from its own host. Run the command there, or set admin_token_file")
 			return
 		case !isLocal(r):
@@ -63,8 +63,10 @@ func (s *Server) allow(role Role, next http.Handler) http.Handler {
 	})
 }
 
+// readersNeedToken is true if a token is for reading. It is also true for a file without tokens: a file that was emptied must not open the API.
 func (s *Server) readersNeedToken() bool {
-	return slices.ContainsFunc(s.o.Tokens(), func(t Token) bool { return t.Role == Read })
+	tokens := s.o.Tokens()
+	return tokens != nil && len(tokens) == 0 || slices.ContainsFunc(tokens, func(t Token) bool { return t.Role == Read })
 }
 
 // refuse sends an error and closes the connection.

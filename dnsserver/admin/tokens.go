@@ -40,9 +40,9 @@ const (
 )
 
 // ParseTokens reads the lines of a file with tokens. A line with only a token has the name "admin" and the role Operate.
-// A line that begins with "#" is a comment. Errors never quote the text, because it may be a token.
+// A line that begins with "#" is a comment. Without an error, the result is not nil. Errors never quote the text, because it may be a token.
 func ParseTokens(text string) ([]Token, error) {
-	var all []Token
+	all := []Token{}
 	for i, line := range strings.Split(text, "\n") {
 		t := Token{Name: soleName, Role: Operate}
 		switch f := strings.Fields(line); {

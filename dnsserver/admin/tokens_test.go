@@ -72,6 +72,7 @@ func TestRoles(t *testing.T) {
 		read, operate      int // 400: accepted, but the order is empty
 	}{
 		{"no tokens", "192.0.2.1:1234", "", nil, 200, 403},
+		{"an empty file", "192.0.2.1:1234", "", []Token{}, 401, 401},
 		{"only for orders", "192.0.2.1:1234", "", []Token{operator}, 200, 401},
 		{"one for reading, none sent", "192.0.2.1:1234", "", []Token{operator, reader}, 401, 401},
 		{"one for reading, a wrong one sent", "192.0.2.1:1234", "guess", []Token{operator, reader}, 401, 401},
