@@ -45,7 +45,7 @@ func (s *Snapshot) Client(svc *zones.Service, a Asker) Client {
 		subnet := geo.NewClient(a.Subnet.Addr(), a.Subnet.Bits())
 		private, same := s.Rankings.Table.IsPrivate(subnet.Addr)
 		if private {
-			named, bits := s.Rankings.services[svc.Index].namesPrivate(subnet.Addr)
+			named, bits := s.Rankings.services[svc.Index].private.contains(subnet.Addr)
 			private, same = !named, max(same, bits)
 		}
 		if !private {

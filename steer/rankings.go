@@ -1,9 +1,12 @@
 package steer
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
+
+	"github.com/gaissmai/bart"
 
 	"github.com/nearcast/nearcast/geo"
 	"github.com/nearcast/nearcast/zones"
@@ -27,28 +30,36 @@ type ranked struct {
 	rankings   []geo.Ranking  // orders of positions in Service.Members; at least one
 	network    *geo.Map       // network -> ranking; nil: all networks have the first ranking
 	seeds      []uint64       // see seed; by position in Service.Members
-	private    []bool         // by rule: it names a private network; nil if none does
+	private    *privateNetworks
 }
 
-// privateRules returns the value of ranked.private.
-func privateRules(svc *zones.Service) (private []bool) {
+// privateNetworks are the private networks that the rules of a service name.
+type privateNetworks struct {
+	all     bart.Lite
+	longest [2]int // prefix length, by family
+}
+
+// privateNetworksOf returns nil if the rules name none.
+func privateNetworksOf(svc *zones.Service) (p *privateNetworks) {
 	for _, r := range svc.Rules {
-		private = append(private, slices.ContainsFunc(r.Clients.Networks, geo.IsPrivateNetwork))
+		for _, n := range r.Clients.Networks {
+			if geo.IsPrivateNetwork(n) {
+				p = cmp.Or(p, new(privateNetworks))
+				p.all.Insert(n)
+				f := familyOfAddr(n.Addr())
+				p.longest[f] = max(p.longest[f], n.Bits())
+			}
+		}
 	}
-	if !slices.Contains(private, true) {
-		return nil
-	}
-	return private
+	return p
 }
 
-// namesPrivate tells if the rule for a private address names private networks. bits is the length of the widest prefix around the address with the same result.
-func (r *ranked) namesPrivate(a netip.Addr) (named bool, bits int) {
-	if r.private == nil {
+// contains tells if one of the networks has an address. All addresses with the same first bits have the same result.
+func (p *privateNetworks) contains(a netip.Addr) (is bool, bits int) {
+	if p == nil {
 		return false, 0
 	}
-	ranking, bits := r.network.Whole.Lookup(a)
-	rule := r.rankings[ranking].Rule
-	return rule >= 0 && r.private[rule], bits
+	return p.all.Contains(a), p.longest[familyOfAddr(a)]
 }
 
 // all returns the positions of all rankings.
@@ -69,7 +80,7 @@ func Rank(set *zones.Set, table *geo.Table) *Rankings {
 	s := &Rankings{Set: set, Table: table, places: places, services: make([]ranked, len(set.Services))}
 	shared := map[string]*geo.Map{}
 	for i, svc := range set.Services {
-		r := ranked{preference: preference(svc, set.Regions, lists), private: privateRules(svc)}
+		r := ranked{preference: preference(svc, set.Regions, lists), private: privateNetworksOf(svc)}
 		if !dependsOnPlace(svc) {
 			r.rankings = []geo.Ranking{r.preference.Rank(geo.Location{})} // the same for all locations
 		} else {

@@ -191,13 +191,13 @@ func TestADrainMovesOnlyTheClientsOfTheRegion(t *testing.T) {
 // A private client subnet does not tell a place, so the resolver's address decides. But a rule can name such a network.
 func TestRuleForAPrivateNetwork(t *testing.T) {
 	svc := service("nearest", "us-east", "eu-west")
-	svc.Rules = []zones.RuleConfig{{Networks: []string{"10.1.0.0/16", "fd00:1::/32"}, Regions: [][]string{{"eu-west"}}, Only: true}}
+	svc.Rules = []zones.RuleConfig{{Networks: []string{"10.1.0.0/16", "fd00:1::/32", "0.0.0.0/1"}, Regions: [][]string{{"eu-west"}}, Only: true}}
 	set := loadSet(t, svc)
 	s := build(t, set, "us-east up, eu-west up")
 	for subnet, want := range map[string]string{
 		"10.1.2.0/24": "eu-west for /16",
 		"fd00:1::/56": "eu-west for /32",
-		"10.0.2.0/24": "us-east for /16", // a wider scope would cover the rule's network
+		"10.0.2.0/24": "us-east for /16", // 0.0.0.0/1 does not count as naming it. A wider scope would cover the rule's network
 	} {
 		c := s.Client(set.Services[0], steer.Asker{Source: netip.MustParseAddr(newJersey), Subnet: netip.MustParsePrefix(subnet)})
 		p := s.Pick(set.Services[0], dns.TypeA, c, time.Now())
