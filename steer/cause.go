@@ -28,9 +28,9 @@ func (s *Snapshot) cause(v *view.View, svc *zones.Service, j int) string {
 	if b := &s.members[svc.Index][j]; b.overflow > 0 && b.allowed > 0 {
 		parts = append(parts, overflowCause(v, r))
 	}
-	if started := startOf(svc, s.regionName(svc, uint16(j)), v); started == 0 {
+	if started := startOf(svc, s.regionName(svc, uint16(j)), v); started == 0 && s.stateOf(svc, j) == Up {
 		parts = append(parts, "works again, and gets its clients back later (failback_after)")
-	} else if started < 1 && s.members[svc.Index][j].allowed < 1 {
+	} else if 0 < started && started < 1 && s.members[svc.Index][j].allowed < 1 {
 		parts = append(parts, fmt.Sprintf("returned, and gets %.0f %% of its clients for now (slow_start)", 100*started))
 	}
 	parts = append(parts, s.evidence(v, r, svc, j))

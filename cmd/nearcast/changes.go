@@ -4,12 +4,15 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/nearcast/nearcast/healthmesh/view"
 	"github.com/nearcast/nearcast/zones"
 )
 
 // changedParts says in words which parts of a new configuration change the answers, "" if none does.
 func changedParts(old, next *loaded) string {
-	parts := old.plan.Digest.Differences(next.plan.Digest)
+	digest := next.plan.Digest
+	digest[view.DigestKeyFile] = old.plan.Digest[view.DigestKeyFile] // the gossip key changes no answer
+	parts := old.plan.Digest.Differences(digest)
 	if parts == nil {
 		return ""
 	}

@@ -14,7 +14,9 @@ func (l *loaded) digest() (d view.Digest) {
 	d.Set(view.DigestRegions, regions...)
 	var services, zones []any
 	for i, z := range l.zoneConfigs[:l.own] {
-		services = append(services, l.Zones[i].Services)
+		if len(l.Zones[i].Services) > 0 {
+			services = append(services, z.Name, l.Zones[i].Services)
+		}
 		zones = append(zones, z.Name, z.Fed, z.Catalog)
 		if !z.Fed && z.Content != nil {
 			zones = append(zones, z.Content.Sum())

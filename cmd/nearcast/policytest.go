@@ -145,9 +145,15 @@ func readPolicyTests(path string) ([]policyTest, error) {
 	if err := d.Decode(&tests); err != nil && !errors.Is(err, io.EOF) {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
-	var more yaml.Node
-	if err := d.Decode(&more); !errors.Is(err, io.EOF) && (err != nil || more.Content[0].Tag != "!!null") {
-		return nil, fmt.Errorf("%s: more text follows after a line with \"---\". Remove this line, so that all tests are in one list", path)
+	for {
+		var more yaml.Node
+		err := d.Decode(&more)
+		if errors.Is(err, io.EOF) {
+			break
+		}
+		if err != nil || more.Content[0].Tag != "!!null" {
+			return nil, fmt.Errorf("%s: more text follows after a line with \"---\". Remove this line, so that all tests are in one list", path)
+		}
 	}
 	if len(tests) == 0 {
 		return nil, fmt.Errorf("%s: no tests; accepted: a list of tests, as \"nearcast test --help\" shows it", path)

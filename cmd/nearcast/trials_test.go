@@ -113,7 +113,7 @@ func TestTrialsWithLoads(t *testing.T) {
 		"test.yaml":   "- {service: near.geo.example.com, client: {country: DE}, load: {eu-west: 160}, expect: eu-west}\n",
 		"wrong.yaml":  "- {service: near.geo.example.com, client: {country: DE}, load: {eu: 160}, expect: eu-west}\n",
 		"twice.yaml":  "- {a: 1, a: 2}\n",
-		"two.yaml":    "- {service: near.geo.example.com, client: {country: DE}, expect: eu-west}\n---\n- {}\n",
+		"two.yaml":    "- {service: near.geo.example.com, client: {country: DE}, expect: eu-west}\n---\n# nothing\n---\n- {}\n",
 		"enough.yaml": "- {service: near.geo.example.com, client: {country: DE}, load: {eu-west: 60}, expect: eu-west}\n",
 	})
 	in := func(name string) string { return filepath.Join(filepath.Dir(path), name) }
