@@ -82,7 +82,7 @@ type ServiceConfig struct {
 	//   - round-robin: all regions in turn. After each TTL, a client network gets the next region. So each region gets the same part of the clients. Its capacity does not matter.
 	//   - least-load: all regions. Those with more free capacity get more clients. Example: a region gets 100 clients with "steer: weighted". With "steer: least-load", it gets about 50 to 200, depending on its free capacity. The parts change every five minutes. A region without the key "load" counts as free.
 	Steer string `mapstructure:"steer"`
-	// A number of km, 0 to 20000. The nearest region shares its clients with regions that are a little farther away. This number is the largest difference. Example with 250: the nearest region
+	// A number of km, 0 to 20000. The nearest region shares its clients with regions that are a little farther away. This number says how much farther away they may be. Example with 250: the nearest region
 	// is 500 km away. Then all regions up to 750 km share the clients. Only with
 	// "steer: nearest". Optional, default 250.
 	BandKM *float64 `mapstructure:"band_km"`

@@ -111,7 +111,7 @@ The file has a list of tests:
 A test can also set the load of regions: "load: {eu-west: 120}" means that eu-west would use 120 % of its capacity if it kept all of its clients. Regions without
 a number have no load. First, full regions pass on some of their clients. Then the test looks at the answers.
 
-If client is a place, the test is about all clients there, with IPv4 and with IPv6.`,
+If the key "client" names a place, the test checks all clients there, with IPv4 and with IPv6.`,
 		Example: `  nearcast test policy_test.yaml -c nearcast.yaml`,
 		Args:    arguments(1),
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -8,7 +8,7 @@
 #       scrape_interval: 15s
 #       static_configs: [{targets: ["192.0.2.1:8053", "192.0.2.2:8053"]}]
 #
-# severity: critical   clients may notice, or the next failure would hit them. Look at once
+# severity: critical   clients may notice, or the next failure would hit them. Act immediately
 #           warning    clients notice nothing. Look on the next working day
 groups:
   - name: nearcast
