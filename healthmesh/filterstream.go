@@ -73,6 +73,9 @@ func (s *filtered) load() (io.Reader, error) {
 	if head[0] != messageEncrypted {
 		return nil, errNotOurs
 	}
+	if string(label) != s.filter.label { // memberlist would send no reply, so the stream would cost its sender nothing
+		return nil, errOtherLabel
+	}
 	if _, err = readNext(streamHead - 1); err != nil {
 		return nil, err
 	}

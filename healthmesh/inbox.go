@@ -76,6 +76,7 @@ func (i *inbox) put(m message) {
 		}
 		i.dropped.Add(1)
 		largest.add(i, -largest.messages[0].size)
+		largest.messages[0] = message{} // frees its bytes
 		largest.messages = largest.messages[1:]
 	}
 	poke(i.ready)

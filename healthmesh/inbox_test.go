@@ -79,3 +79,18 @@ func TestWaitingMessagesKeepNoOtherBytes(t *testing.T) {
 		t.Errorf("%d messages with %d bytes in the inbox keep %.0f MB", messages, f.to.inbox.bytes, grown)
 	}
 }
+
+// A queue with spare places must not keep the messages that it drops. Otherwise a thief of the gossip key could fill the memory.
+func TestDroppedMessagesAreFreed(t *testing.T) {
+	i, large := newInbox(), make([]byte, maxTable)
+	i.putExchange(large, sender{})
+	q := i.queues[""]
+	q.messages = slices.Grow(q.messages, 10)
+	array := q.messages[:1]
+	for range 3 {
+		i.putExchange(large, sender{})
+	}
+	if array[0].raw != nil || i.dropped.Load() == 0 {
+		t.Errorf("%d messages were dropped, and the first one still has %d bytes", i.dropped.Load(), len(array[0].raw))
+	}
+}
