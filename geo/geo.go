@@ -29,7 +29,7 @@ type Config struct {
 	// A .mmdb file with the AS number of each network, of MaxMind, DB-IP or IPinfo. Only rules with asns need it. Optional.
 	ASN string `mapstructure:"asn"`
 	// A CSV file with lines "network,region" or "network,latitude,longitude". Its lines override the position in the databases. A network keeps its country, so
-	// rules with countries still match. If networks overlap, the smallest one decides. To set the region of a private network, such as 10.1.2.0/24, add a line for it. If no line and no rule names the network, nearcast ignores a private client subnet, and uses the address of
+	// rules with countries still match. If networks overlap, the smallest one decides. To set the region of a private network, such as 10.1.2.0/24, add a line for it. nearcast uses a private client subnet only if this file or a rule lists it. Otherwise, it uses the address of
 	// the resolver. Optional.
 	Overrides string `mapstructure:"overrides"`
 	// A percentage, 1 to 100. Before a director uses new databases or overrides, it compares them with the old ones. If more than this percentage of the world's people would get
