@@ -55,7 +55,7 @@ func (c *eventLoop) logDifferences(old, now *view.View) {
 	}
 	for _, d := range old.Differences {
 		if find(now, d.Node) == nil {
-			c.logOf(d.Node).Log(slog.LevelInfo, "the node has the same configuration again, or left", "member", d.Node)
+			c.logOf(d.Node).Log(slog.LevelInfo, "the node has the same configuration again, or it has left the mesh", "member", d.Node)
 		}
 	}
 }
