@@ -117,6 +117,20 @@ func (s *Snapshot) Unweighed(v *view.View, region string) string {
 		listed(unknown), region, remedy)
 }
 
+// Draws returns a warning if a region would get the clients of other regions after a pin-up, because no region of a service works. Otherwise it returns "".
+func (s *Snapshot) Draws(region string) string {
+	var services []string
+	for _, svc := range s.Set.Services {
+		if len(svc.Members) > 1 && s.member(svc, region) >= 0 && s.noneUp(svc, allMembers(svc)) {
+			services = append(services, svc.Name)
+		}
+	}
+	if services == nil {
+		return ""
+	}
+	return fmt.Sprintf("no other region is up for %s, so %s now also gets their clients. If only the health check is wrong, pin all regions up, or none", listed(services), region)
+}
+
 // CannotReadLoad tells if agents of a region run, but cannot read its load. seen is what the view says of the region; it can be nil.
 func CannotReadLoad(region zones.Region, seen *view.Region) bool {
 	return region.ReadsLoad && seen != nil && len(seen.Agents) > 0 && (!seen.HasLoad || seen.LoadStale)

@@ -156,3 +156,13 @@ func TestUnweighed(t *testing.T) {
 		}
 	}
 }
+
+// While all checks fail, clients keep their regions. A pin of one region ends this, and the operator must know.
+func TestAPinWarnsIfItDrawsAllClients(t *testing.T) {
+	set := loadSet(t, service("nearest", "us-east", "eu-west"))
+	for states, warns := range map[string]bool{"us-east down, eu-west down": true, "us-east up, eu-west down": false} {
+		if got := build(t, set, states).Draws("eu-west"); (got != "") != warns {
+			t.Errorf("%s: the warning is %q, want one: %v", states, got, warns)
+		}
+	}
+}

@@ -136,6 +136,8 @@ func (s *Server) give(ctx context.Context, q OrderRequest) (*Order, error) {
 		told.Note = o.Region + " is not in the configuration, so it gets no clients"
 	case !told.StaysInAnswers && takes(o) > 0:
 		told.Note = newest.Unweighed(v, o.Region)
+	case o.Kind == health.PinUp:
+		told.Note = newest.Draws(o.Region)
 	}
 	if p := before.Planned; p != nil && o.Slot() == p.Slot() && !o.TakesBack() && o.Kind != health.PlannedDrain {
 		told.addNote("this order replaces a planned one: " + p.String())
