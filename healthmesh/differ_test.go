@@ -35,10 +35,10 @@ func TestOtherConfigurationsAreNoticed(t *testing.T) {
 	}{
 		{0, other, ""},
 		{differsAfter - 1, other, ""},
-		{differsAfter, other, "d2: regions or public keys, zones"},
+		{differsAfter, other, "d2: regions or mesh, zones"},
 		{differsAfter + 1, same, ""},
 		{2 * differsAfter, other, ""}, // it begins anew
-		{3 * differsAfter, other, "d2: regions or public keys, zones"},
+		{3 * differsAfter, other, "d2: regions or mesh, zones"},
 	} {
 		v := &view.View{Differences: c.compareConfigurations([]view.Member{agent, step.d2}, now.Add(step.after))}
 		got := ""

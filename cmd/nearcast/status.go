@@ -25,7 +25,8 @@ func newStatus() *cobra.Command {
 		Use:   "status",
 		Short: "Show what a running director knows",
 		Long: `Show what a running director knows about regions, services and nodes. LOAD is in the unit of the capacity. "-" means that no load is known: agents do not report one, or
-regions[].load is not set. "(old)" means that the agents cannot read the load now, and report the last value. REPORT shows the age of the last report. ACCEPTS
+regions[].load is not set. "(old)" means that the agents cannot read the load now, and report the last value. REPORT shows the age of the last report. If no agent reports, AGENTS shows
+where the state comes from, such as "other regions" or "disk". ACCEPTS
 is below 100 % if an order (drain or shed) sends a part of the region's clients elsewhere. If regions share clients, each gets a part that matches its WEIGHT. OLD ANSWERS shows how long caches can
 still have answers with a drained region. The snapshot has a number, which grows with each reload and each change of the answers. For zones that have primaries, CONFIRMED shows when a primary
 last sent the zone, or said that the copy is the newest version.

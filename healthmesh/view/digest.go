@@ -19,7 +19,7 @@ const (
 	DigestKeyFile
 )
 
-var digestParts = [...]string{"regions or public keys", "services", "zones", "geographic data or dns.ecs_from", "first line of mesh.key_file"}
+var digestParts = [...]string{"regions or mesh", "services", "zones", "geographic data or dns.ecs_from", "first line of mesh.key_file"}
 
 // Set puts what the configuration says of one part into the digest.
 func (d *Digest) Set(part int, said ...any) {
