@@ -1,6 +1,7 @@
 package main
 
 import (
+	"reflect"
 	"slices"
 	"strings"
 
@@ -16,7 +17,34 @@ func changedParts(old, next *loaded) string {
 	if parts == nil {
 		return ""
 	}
+	if names := changedServices(old, next); names != nil {
+		digest[view.DigestServices] = old.plan.Digest[view.DigestServices]
+		parts = append(old.plan.Digest.Differences(digest), list(names))
+	}
 	return "; changed: " + strings.Join(parts, ", ")
+}
+
+// changedServices names the services that are new, or have other settings.
+func changedServices(old, next *loaded) (names []string) {
+	before := old.serviceSettings()
+	for name, settings := range next.serviceSettings() {
+		if !reflect.DeepEqual(before[name], settings) {
+			names = append(names, "service "+name)
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
+// serviceSettings returns what the file says of each service, by its domain name.
+func (l *loaded) serviceSettings() map[string]any {
+	all := map[string]any{}
+	for _, z := range l.Zones[:l.own] {
+		for _, settings := range z.Services {
+			all[l.Set.Services[len(all)].Name] = settings
+		}
+	}
+	return all
 }
 
 // removedNames says in words which regions, zones and services a new configuration no longer has, and which regions a service no longer has. It returns "" if nothing is missing.

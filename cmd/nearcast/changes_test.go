@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/nearcast/nearcast/zones"
@@ -37,6 +38,27 @@ func TestRemovedNames(t *testing.T) {
 	} {
 		if got := removedNames(c.old, c.next); got != c.want {
 			t.Errorf("%q, want %q", got, c.want)
+		}
+	}
+}
+
+// A reload names the services with other settings.
+func TestChangedParts(t *testing.T) {
+	load := func(old, with string) *loaded {
+		l, err := source{path: layout(t, map[string]string{"nearcast.yaml": strings.Replace(trialConfig, old, with, 1), "geo.example.com.zone": testZone})}.load(builtIn())
+		if err != nil {
+			t.Fatal(err)
+		}
+		return l
+	}
+	before := load("", "")
+	for _, c := range []struct{ old, with, want string }{
+		{"", "", ""},
+		{"name: six,", "name: six, ttl: 7,", "; changed: service six.geo.example.com."},
+		{"capacity: 200", "capacity: 201", "; changed: regions or mesh"},
+	} {
+		if got := changedParts(before, load(c.old, c.with)); got != c.want {
+			t.Errorf("with %q: %q, want %q", c.with, got, c.want)
 		}
 	}
 }
