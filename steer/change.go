@@ -32,6 +32,8 @@ func (c Change) event() string {
 		what = "endpoint"
 	}
 	switch {
+	case c.alarms:
+		return what + " fails, but stays in the answers"
 	case c.leaves():
 		return what + " removed from the answers"
 	case !c.wasAnswered && c.isAnswered:
@@ -85,9 +87,10 @@ func appendMemberChanges(all []Change, before, after *Snapshot, v *view.View, ol
 	region := after.regionName(svc, uint16(j))
 	if from, to := before.stateName(old, i), after.stateName(svc, j); from != to {
 		answered := func(s State) bool { return s == Up || s == Kept }
+		stays := after.stateOf(svc, j) == Kept || after.stateOf(svc, j) == Down && after.getsClients(svc, j) // the service can fail open
 		return appendChange(all, Change{
 			Region: region, From: from, To: to, Cause: after.cause(v, svc, j),
-			wasAnswered: answered(before.stateOf(old, i)), isAnswered: answered(after.stateOf(svc, j)), alarms: after.stateOf(svc, j) == Kept,
+			wasAnswered: answered(before.stateOf(old, i)), isAnswered: stays || answered(after.stateOf(svc, j)), alarms: stays,
 		}, svc.Name)
 	}
 	switch after.stateOf(svc, j) {

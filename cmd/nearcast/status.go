@@ -31,7 +31,7 @@ is below 100 % if an order (drain or shed) sends a part of the region's clients 
 still have answers with a drained region. The snapshot has a number, which grows with each reload and each change of the answers. For zones that have primaries, CONFIRMED shows when a primary
 last sent the zone, or said that the copy is the newest version.
 
-CONFIG is a hash of a node's configuration. Its first number must be the same on all nodes. Only directors have a second number. It must be the same on all directors.
+CONFIG is a hash of a node's configuration and gossip key. Its first number must be the same on all nodes. Only directors have a second number. It must be the same on all directors.
 
 STATE of a region can be:
 
