@@ -45,7 +45,7 @@ func TestRemovedNames(t *testing.T) {
 // A reload names the services with other settings.
 func TestChangedParts(t *testing.T) {
 	load := func(old, with string) *loaded {
-		l, err := source{path: layout(t, map[string]string{"nearcast.yaml": strings.Replace(trialConfig, old, with, 1), "geo.example.com.zone": testZone})}.load(builtIn())
+		l, err := source{path: layout(t, map[string]string{"nearcast.yaml": "listen: {dns: ['127.0.0.1:0']}\n" + strings.Replace(trialConfig, old, with, 1), "geo.example.com.zone": testZone})}.load(builtIn())
 		if err != nil {
 			t.Fatal(err)
 		}
