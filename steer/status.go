@@ -81,7 +81,7 @@ func (s *Snapshot) stateOf(svc *zones.Service, j int) State {
 // getsClients tells if any client can get a member.
 func (s *Snapshot) getsClients(svc *zones.Service, j int) bool {
 	return slices.ContainsFunc(asked(svc), func(f family) bool {
-		return slices.ContainsFunc(s.answers[svc.Index][f].choices, func(ch choice) bool { return slices.Contains(ch.members, uint16(j)) })
+		return provides(svc, f) && slices.ContainsFunc(s.answers[svc.Index][f].choices, func(ch choice) bool { return slices.Contains(ch.members, uint16(j)) })
 	})
 }
 
