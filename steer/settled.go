@@ -32,8 +32,8 @@ type cohort struct {
 type candidate struct {
 	region  int
 	weight  float64
-	member  uint16  // position in Service.Members
 	allowed float64 // see memberState
+	member  uint16  // position in Service.Members
 	guests  bool    // the clients prefer another region
 	keeps   bool    // the region passes on no clients of this service
 }
@@ -120,24 +120,25 @@ func surroundingsOf(svc *zones.Service, r geo.Ranking, states []memberState, f f
 
 // candidates returns the regions of priority groups for clients that usually get one of them: this one first, because they go to the others only if it refuses them.
 func candidates(svc *zones.Service, g priorityGroups, states []memberState, usual uint16) (groups [][]candidate) {
+	all := make([]candidate, 0, len(g.members)) // one allocation: prove calls this millions of times
+	groups = make([][]candidate, 0, len(g.ends)+1)
 	lo := 0
 	for _, hi := range g.ends {
-		var first, others []candidate
-		for _, j := range g.members[lo:hi] {
-			s := &states[j]
-			c := candidate{region: svc.Members[j].Region, member: j, weight: usualWeight(svc, j), allowed: s.allowed, guests: g.areGuests(lo), keeps: s.overflow == 0}
-			if g.failOpen {
-				c.allowed, c.keeps = 1, true
+		for _, isUsual := range [...]bool{true, false} {
+			begin := len(all)
+			for _, j := range g.members[lo:hi] {
+				if (j == usual) != isUsual {
+					continue
+				}
+				s := &states[j]
+				c := candidate{region: svc.Members[j].Region, member: j, weight: usualWeight(svc, j), allowed: s.allowed, guests: g.areGuests(lo), keeps: s.overflow == 0}
+				if g.failOpen {
+					c.allowed, c.keeps = 1, true
+				}
+				all = append(all, c)
 			}
-			if j == usual {
-				first = append(first, c)
-			} else {
-				others = append(others, c)
-			}
-		}
-		for _, group := range [][]candidate{first, others} {
-			if group != nil {
-				groups = append(groups, group)
+			if len(all) > begin {
+				groups = append(groups, all[begin:])
 			}
 		}
 		lo = hi
@@ -147,16 +148,18 @@ func candidates(svc *zones.Service, g priorityGroups, states []memberState, usua
 
 // spread calls f for each region that gets a part of a cohort. forced says that the region could not refuse it.
 func (b *balance) spread(c *cohort, f func(to *candidate, load float64, forced bool)) {
-	left := c.load
+	left, parts := c.load, make([]float64, 0, 8) // on the stack; few groups are larger
 	for _, group := range c.groups {
 		refused, sum := 1.0, 0.0
+		parts = parts[:0]
 		for i := range group {
 			accepted := b.accepted(&group[i])
 			refused *= 1 - accepted
-			sum += accepted * group[i].weight
+			parts = append(parts, accepted*group[i].weight)
+			sum += parts[i]
 		}
-		for i := range group {
-			if part := b.accepted(&group[i]) * group[i].weight; part > 0 {
+		for i, part := range parts {
+			if part > 0 {
 				f(&group[i], left*(1-refused)*part/sum, false)
 			}
 		}
