@@ -17,6 +17,7 @@ const (
 	lossExcuses     = 0.25                    // if a storm loses more packets than this, silence is allowed
 	unheardWithin   = 7500 * time.Millisecond // from the death of an agent until no node can take its reports for fresh
 	lateWithin      = 17 * time.Second        // from the death of an agent until its last votes count nowhere: 15 s, two beats
+	earlierWithin   = 3 * time.Minute         // the same if the agent runs again, and has no new result yet
 	overruledWithin = 8 * time.Second         // from an agent's wrong failure until other regions overrule it
 	dutyWithin      = 30 * time.Second        // from the death of an agent until another one in its region has taken over its checks of other regions
 	heldWithin      = time.Second             // from an order until all directors have it, if no packet is lost
@@ -42,6 +43,7 @@ func (s *simulation) serving() (all []*simnode) {
 
 // check checks all rules that must hold at every moment.
 func (s *simulation) check() {
+	s.noteKeyCuts()
 	for _, d := range s.serving() {
 		m := s.look(d)
 		s.checkEvidence(d, m)

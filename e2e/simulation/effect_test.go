@@ -148,10 +148,24 @@ func (s *simulation) rekey(d *simnode, op, key string) {
 	s.rekeyed, s.rekeyedBy = time.Now(), d
 }
 
+// hasNewKeys tells if a director certainly has the keys of the last change. Unlike orders, keys do not travel through agents.
+func (s *simulation) hasNewKeys(d *simnode) bool {
+	return s.told(s.rekeyedBy, d, s.rekeyed) && time.Since(d.keysCut) >= healing
+}
+
+// noteKeyCuts notes the directors that may lack the last change of the keys, and get no packets from the director that made it.
+func (s *simulation) noteKeyCuts() {
+	for _, d := range s.nodes[:s.directors] {
+		if s.rekeyedBy != nil && !s.hasNewKeys(d) && !s.net.open(link{s.rekeyedBy.addr(), d.addr()}) {
+			d.keysCut = time.Now()
+		}
+	}
+}
+
 // alonePassesOnKeys tells if a node may be the only director with the newest gossip keys. Agents give their keys to nobody.
 func (s *simulation) alonePassesOnKeys(n *simnode) bool {
 	return n.director() && s.rekeyedBy != nil && !slices.ContainsFunc(s.serving(), func(d *simnode) bool {
-		return d != n && s.told(s.rekeyedBy, d, s.rekeyed)
+		return d != n && s.hasNewKeys(d)
 	})
 }
 

@@ -116,6 +116,10 @@ func (s *simulation) vote(d *simnode, e *simEndpoint, agents []*simnode) (b vote
 			late := n.histories[e.addr].said(false, lateWithin)
 			usual, alone = usual|late, alone|late
 		}
+		if h := n.histories[e.addr]; time.Since(n.died) < earlierWithin && n.runs() && h.said(false, 0).has(health.Unknown) {
+			last := h.said(false, time.Since(n.died)) // the vote of the last process counts until the new one has a result
+			usual, alone = usual|last, alone|last
+		}
 		family, any := s.reaches(n, e)
 		if family != yes {
 			usual |= setOf(health.Unknown)

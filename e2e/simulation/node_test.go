@@ -42,6 +42,7 @@ type simnode struct {
 	lies     int           // active faults that make the agent lie
 	noUDP    int           // active faults that block its packets but not its streams
 	died     time.Time     // when the last process ended
+	keysCut  time.Time     // see noteKeyCuts
 	jumped   time.Time     // when the wall clock jumped
 	unsaved  time.Time     // when a process started after one that could not save the new time of the wall clock
 	away     time.Duration // total time without a process

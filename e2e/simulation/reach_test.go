@@ -140,7 +140,7 @@ func (s *simulation) hears(d, n *simnode) hearing {
 // listens tells if a director has heard agents for some time. A director that hears no agent concludes nothing. If it hears only one region of four or
 // more, it concludes nothing about the others for a minute. And if it was away while the gossip keys changed, it hears nobody until a director tells it the new one.
 func (s *simulation) listens(d *simnode) bool {
-	if s.rekeyedBy != nil && !s.told(s.rekeyedBy, d, s.rekeyed) {
+	if s.rekeyedBy != nil && !s.hasNewKeys(d) {
 		return false
 	}
 	regions := make(map[int]bool)
