@@ -120,6 +120,10 @@ func (s *simulation) vote(d *simnode, e *simEndpoint, agents []*simnode) (b vote
 			last := h.said(false, time.Since(n.died)) // the vote of the last process counts until the new one has a result
 			usual, alone = usual|last, alone|last
 		}
+		if len(agents) > 1 && !s.settled(d, agents) && s.hears(d, n) != heard {
+			last := n.histories[e.addr].said(false, dutyWithin) // its last vote counts until another agent has taken over its checks
+			usual, alone = usual|last, alone|last
+		}
 		family, any := s.reaches(n, e)
 		if family != yes {
 			usual |= setOf(health.Unknown)
