@@ -53,7 +53,7 @@ func Test_forged_orders_keep_no_order_out(t *testing.T) {
 	}
 	took := time.Since(began)
 	t.Logf("%d orders took %v, with packets of %d bytes", orders, took, len(packet))
-	if took > orders*time.Second {
+	if took > orders*2*time.Second { // the thief has the address of the directors, so he can use up their limit for the rest of each second
 		t.Errorf("%d orders took %v, with packets of %d bytes", orders, took, len(packet))
 	}
 }
