@@ -48,7 +48,7 @@ type director struct {
 	loaded     *loaded                       // owned by run, and then by reloadLoop
 	geoUnsaved bool                          // owned by reloadLoop: the last saveGeo failed
 	started    *loaded                       // the settings that need a restart, as they were at the start
-	tokens     atomic.Pointer[[]admin.Token] // of loaded, for the API
+	tokens     atomic.Pointer[[]admin.Token] // for the API; newer than those of loaded after a refused reload
 	mesh       mesh
 	keeper     *steer.Keeper
 	dns        *dnsserver.Server

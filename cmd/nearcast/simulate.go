@@ -142,7 +142,9 @@ func tooMuchMoved(all []*steer.Forecast, percent float64) error {
 type comparison func(*zones.Service) (*steer.Forecast, error)
 
 // baseline returns the comparison of a snapshot with what was before. against is a configuration file, or the address or the name of a DNS server. If it is "", all regions of the same
-// configuration work before the change. told gets a line for each service that cannot be compared. gone has the services that only the older file has.
+// configuration work before the change.
+//
+// It writes a line to told for each service that cannot be compared. It also returns the services that only the older file has.
 func baseline(after *steer.Snapshot, against string, told io.Writer) (_ comparison, gone []string, _ error) {
 	r := after.Rankings
 	crowds := r.Table.Crowds()
@@ -301,8 +303,8 @@ func askServer(server string, after *steer.Snapshot, svc *zones.Service, crowds 
 
 var errNoName = errors.New("no such name")
 
-// ask returns the addresses and host names that a DNS server answers to a client's network. It asks over TCP, because servers limit the rate of replies over UDP. usedSubnet tells if the
-// reply has a client subnet: a server that knows them sends it back, even if the answer is the same for all clients (RFC 7871, section 7.2.1).
+// ask returns the addresses and host names that a DNS server answers to a client's network. It asks over TCP, because servers limit the rate of replies over UDP. The result usedSubnet tells if the
+// reply has a client subnet. A server that supports client subnets sends them back, even if the answer is the same for all clients (RFC 7871, section 7.2.1).
 func ask(ctx context.Context, server, name string, qtype uint16, client netip.Addr) (records []string, usedSubnet bool, err error) {
 	q := new(dns.Msg).SetQuestion(name, qtype)
 	q.SetEdns0(1232, false)

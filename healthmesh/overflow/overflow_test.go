@@ -181,7 +181,7 @@ func TestAFullRegionReturnsFull(t *testing.T) {
 	}
 }
 
-// Directors are silent for a moment, and then the load cannot be read. The region knows nothing new, so it must not take all of its clients back at once.
+// Directors are silent for a moment, and then the load cannot be read. So the region must take its clients back slowly.
 func TestWithoutAnEstimateTheRegionTakesItsClientsBackSlowly(t *testing.T) {
 	var c Controller
 	r := Region{Load: 80, Capacity: 100, Target: 0.8, Demand: health.Demand{Share: 0.2, Movable: health.Movable{Own: 0.4}, Passed: health.AllGuests + 0.5, Total: 400}}
