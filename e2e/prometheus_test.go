@@ -28,7 +28,7 @@ scrape_configs:
 `
 
 // A real Prometheus with the project's rules watches a cluster. No alert fires during a reload, while all nodes restart one after the other, or while a region is drained.
-// When a region fails, its alert fires within a minute, and no other. The same holds when the last region fails. The queries of the dashboard have results.
+// When a region fails, its alert fires within a minute, and no other. The same holds when the last region fails, and when no agent reports. The queries of the dashboard have results.
 func TestPrometheus(t *testing.T) {
 	testhelp.Long(t)
 	need(t, "prometheus")
@@ -73,10 +73,18 @@ func TestPrometheus(t *testing.T) {
 
 	var want []string
 	for _, fault := range []struct {
-		region      int
+		cause       func()
 		alert, with string
-	}{{1, "NearcastRegionOut", " eu-west"}, {0, "NearcastFailOpen", ""}} {
-		c.failRegion(fault.region)
+	}{
+		{func() { c.failRegion(1) }, "NearcastRegionOut", " eu-west"},
+		{func() { c.failRegion(0) }, "NearcastFailOpen", ""},
+		{func() {
+			for _, r := range regions {
+				c.stop("agent-"+r.name, syscall.SIGKILL)
+			}
+		}, "NearcastDirectorIsolated", ""},
+	} {
+		fault.cause()
 		start := time.Now()
 		if !testhelp.Within(alertTime, func() bool { return len(p.fired()) > len(want) }) {
 			t.Errorf("no %s within %v", fault.alert, alertTime)
@@ -85,7 +93,7 @@ func TestPrometheus(t *testing.T) {
 		p.wait("the alert has fired for a minute", `min(count_over_time(ALERTS{alertname="`+fault.alert+`",alertstate="firing"}[2m])) >= 6`)
 		want = append(want, fault.alert+fault.with)
 		if fired := p.fired(); !slices.Equal(slices.Sorted(slices.Values(fired)), slices.Sorted(slices.Values(want))) {
-			t.Errorf("after the failure of %s, these alerts have fired: %q, want %q", regions[fault.region].name, fired, want)
+			t.Errorf("these alerts have fired: %q, want %q", fired, want)
 		}
 	}
 

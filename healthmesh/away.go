@@ -71,11 +71,13 @@ func (c *eventLoop) away(silent map[string]bool, now time.Time) (names []string)
 			lost = max(lost, quiet)
 		}
 		if !here[p.Name] && !here[p.Region+" "+p.Addr] && !silent[p.Region] && lost < awayFor && (p.Region == "" || c.configured(p.Region)) {
-			how := "gone"
-			if p.Left {
-				how = "stopped"
+			how := fmt.Sprintf("gone %v ago", lost.Round(time.Second))
+			if slices.Contains(*c.joiner.refused.Load(), p.Addr) {
+				how = "runs, but probably with another gossip key"
+			} else if p.Left {
+				how = fmt.Sprintf("stopped %v ago", lost.Round(time.Second))
 			}
-			names = append(names, fmt.Sprintf("member %s (%s %v ago)", p.Name, how, lost.Round(time.Second)))
+			names = append(names, fmt.Sprintf("member %s (%s)", p.Name, how))
 		}
 	}
 	return names

@@ -23,9 +23,10 @@ const metaTimeout = time.Millisecond // UpdateNode waits so long until others ha
 
 // A Keyring describes the mesh's keys for operators, and lists the nodes that do not have them yet.
 type Keyring struct {
-	Keys   []string `json:"keys"`   // fingerprints; the first encrypts
-	Behind []string `json:"behind"` // members without the last change, except in silent regions
-	Away   []string `json:"away"`   // regions and members that are away and will probably return, for people
+	Keys    []string `json:"keys"`    // fingerprints; the first encrypts
+	Members int      `json:"members"` // how many other nodes this director is connected to
+	Behind  []string `json:"behind"`  // members without the last change, except in silent regions
+	Away    []string `json:"away"`    // regions and members that are away and will probably return, for people
 }
 
 // A KeyChange is a change of the keyring that an operator asks for. The zero value changes nothing.
@@ -224,7 +225,7 @@ func (k *keyState) fingerprints() []string {
 func (c *eventLoop) describeKeyring() Keyring {
 	now, keys := time.Now(), c.keys.inUse()
 	silent := c.silentRegions(now)
-	k := Keyring{Keys: c.keys.fingerprints(), Behind: []string{}, Away: append([]string{}, c.away(silent, now)...)}
+	k := Keyring{Keys: c.keys.fingerprints(), Members: max(len(c.membership.nodes)-1, 0), Behind: []string{}, Away: append([]string{}, c.away(silent, now)...)}
 	for _, n := range c.membership.nodes {
 		if m := member(n); n.Name != c.gossip.name && m.Keys != digest(keys) && !silent[m.Region] && !c.isGhost(n.Name, now) {
 			k.Behind = append(k.Behind, memberName(m.Region, m.Name))

@@ -118,6 +118,8 @@ func (c *eventLoop) noteGone(before []memberlist.Node) {
 			c.logOf(name).Log(slog.LevelInfo, "a node is gone from the mesh", "member", name)
 		case left:
 			c.logOf(name).Log(slog.LevelInfo, "a node left the mesh", "member", name)
+		case c.o.Role == roleAgent: // an agent can miss the last message of a node. Directors get it several times, and they warn
+			c.logOf(name).Log(slog.LevelInfo, "a node is gone from the mesh", "member", name)
 		default:
 			c.logOf(name).Log(slog.LevelWarn, "a node disappeared without a normal stop: see if it runs, and if you can reach it from this machine", "member", name)
 		}

@@ -121,7 +121,10 @@ func (l *loader) services(zone int, d *draft, configs []ServiceConfig) {
 			l.set.Services = append(l.set.Services, s) // it has an index, but is answered only when its zone has records
 			continue
 		}
-		if taken := l.collision(wire, s); taken != "" {
+		if taken, t := l.set.collision(wire, s.Zone, s.CNAME); taken != "" {
+			if found := d.find(wire, t); found != nil {
+				taken += fmt.Sprintf("; see line %d of %s", found[0].line, cmp.Or(found[0].file, "that file"))
+			}
 			l.report(key+".name", c.Name, taken)
 			continue
 		}
@@ -160,25 +163,25 @@ func (l *loader) serviceName(key, name string, z *Zone) (string, bool) {
 }
 
 // collision says why a service cannot have a name, "" if it can. A service with addresses owns A and AAAA there, a
-// service with CNAMEs owns the whole name.
-func (l *loader) collision(wire string, s *Service) string {
-	m := l.set.Find([]byte(wire))
+// service with CNAMEs owns the whole name. t is the type of the records that are in the way, 0 if there is another reason.
+func (s *Set) collision(wire string, z *Zone, cname bool) (accepted string, t uint16) {
+	m := s.Find([]byte(wire))
 	switch {
 	case m.Kind == Referral:
-		return "a name that is not delegated; the zone file delegates " + m.Node.Name
+		return "a name that is not delegated; the zone file delegates " + m.Node.Name, 0
 	case m.Kind == Renamed:
-		return "a name that is not below the DNAME at " + m.Node.Name
-	case m.Zone != s.Zone:
-		return "a name of this zone; it is in the zone " + m.Zone.Name
+		return "a name that is not below the DNAME at " + m.Node.Name, 0
+	case m.Zone != z:
+		return "a name of this zone; it is in the zone " + m.Zone.Name, 0
 	case m.Kind != Exact:
-		return ""
+		return "", 0
 	}
 	for _, set := range m.Node.Sets {
-		if t := set.Type; s.CNAME || t == dns.TypeA || t == dns.TypeAAAA || t == dns.TypeCNAME {
-			return fmt.Sprintf("a name without %s records in the zone file", dns.Type(t))
+		if t := set.Type; cname || t == dns.TypeA || t == dns.TypeAAAA || t == dns.TypeCNAME {
+			return fmt.Sprintf("a name without %s records in the zone file", dns.Type(t)), t
 		}
 	}
-	return ""
+	return "", 0
 }
 
 // service checks everything in a service except its name.

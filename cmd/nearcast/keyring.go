@@ -151,9 +151,12 @@ func showKeyring(cmd *cobra.Command, ring healthmesh.Keyring) {
 		}
 		fmt.Fprintf(w, "%s  %s\n", k, use)
 	}
-	if len(ring.Behind) == 0 {
+	switch {
+	case ring.Members == 0:
+		fmt.Fprintln(w, `this director is connected to no other node, so it does not know their keys. "nearcast status" says more`)
+	case len(ring.Behind) == 0:
 		fmt.Fprintln(w, "all connected members have these keys")
-	} else {
+	default:
 		fmt.Fprintf(w, "these members get the keys within some seconds: %s. Before the next step, run \"nearcast keyring list\" until all members have them\n", strings.Join(ring.Behind, ", "))
 	}
 	if len(ring.Away) > 0 {

@@ -406,7 +406,12 @@ func shownRegion(name string) string {
 	return name
 }
 
-func percent(part float64) string { return fmt.Sprintf("%4.1f %%", 100*part) }
+func percent(part float64) string {
+	if part > 1e-12 && part < 0.0005 { // less is an error of rounding
+		return "<0.1 %"
+	}
+	return fmt.Sprintf("%4.1f %%", 100*part)
+}
 
 func sameForecast(a, b *steer.Forecast) bool {
 	return a.Moved == b.Moved && a.CutOff == b.CutOff && slices.Equal(a.Regions, b.Regions) && slices.Equal(a.Moves, b.Moves)

@@ -82,10 +82,7 @@ func printStatus(w io.Writer, s *admin.Status) {
 		if (r.Live > 0 || len(r.Agents) > 0) && r.Live != r.Capacity {
 			capacity = steer.Amount(r.Live) + " of " + steer.Amount(r.Capacity)
 		}
-		source := r.Source
-		if len(r.Agents) > 0 {
-			source = agentsOf(r)
-		}
+		source := agentsOf(r)
 		cause := r.Cause
 		if r.Since != nil {
 			cause += " (in this state for " + countdown(s.Time.Sub(*r.Since)) + ")"
@@ -133,7 +130,12 @@ func printStatus(w io.Writer, s *admin.Status) {
 
 // agentsOf names the agents of a region. With many of them, or with long names, it would push the next column out of sight.
 func agentsOf(r admin.Region) string {
-	if len(r.Agents) > 3 {
+	switch {
+	case len(r.Agents) == 0 && r.Source == "none":
+		return "none"
+	case len(r.Agents) == 0:
+		return "none (state from " + r.Source + ")"
+	case len(r.Agents) > 3:
 		return fmt.Sprintf("%d agents", len(r.Agents))
 	}
 	var names []string

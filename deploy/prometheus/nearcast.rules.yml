@@ -73,7 +73,7 @@ groups:
 
       - alert: NearcastDirectorIsolated
         expr: nearcast_isolated == 1
-        for: 1m
+        for: 20s
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} gets no reports, so it does not notice failures"
