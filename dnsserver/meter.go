@@ -135,9 +135,9 @@ func (m *Meter) use(set *zones.Set) {
 		}
 	}
 	for _, svc := range set.Services {
-		c := serviceCounts{failOpen: counter(failOpen, m.failOpen, svc.Name)}
+		c := serviceCounts{failOpen: counter(failOpen, m.failOpen, svc.HealthName())}
 		for _, member := range svc.Members {
-			key := answerKey{svc.Name, set.Regions[member.Region].Name}
+			key := answerKey{svc.HealthName(), set.Regions[member.Region].Name}
 			c.answers = append(c.answers, counter(answers, m.answers, key))
 		}
 		m.services = append(m.services, c)

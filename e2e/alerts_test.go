@@ -141,7 +141,12 @@ func TestAlerts(t *testing.T) {
 		summary string
 	}{
 		{"no director answers", map[string]string{"up{}": "0"}, "NearcastNoDirector", "", "No director of nearcast answers Prometheus"},
-		{"one director does not answer", map[string]string{"ns1 up{}": "0"}, "NearcastDirectorDown", "instance=ns1", "ns1 does not answer Prometheus, but another director does"},
+		{"one of two directors does not answer", map[string]string{"ns1 up{}": "0"}, "NearcastOneDirectorLeft", "instance=ns1", "ns1 does not answer Prometheus, and only one director is left"},
+		{"one of several directors does not answer", map[string]string{"ns1 up{}": "0", `up{site="other"}`: "1"}, "NearcastDirectorDown", "instance=ns1", "ns1 does not answer Prometheus, but other directors do"},
+		{"a region removes too many names", map[string]string{`nearcast_announced_names{region="eu",state="unconfirmed"}`: "40"}, "NearcastRemovalWaits", "region=eu",
+			"eu removed 40 names at once, and nearcast still serves them"},
+		{"nobody announces some names", map[string]string{`nearcast_announced_names{region="eu",state="orphaned"}`: "2"}, "NearcastNamesOrphaned", "region=eu",
+			"2 names will disappear within a day, because eu no longer announces them"},
 		{"a region is cut off, with its agents", cutOff, "NearcastRegionOut", "region=eu", "eu fails for all of its services"},
 		{"nothing is known about a region", inState("eu", "unknown", "www.", "api."), "NearcastRegionOut", "region=eu", "eu fails for all of its services"},
 		{"a service fails in one region", inState("eu", "down", "www."), "NearcastServiceOut", "region=eu service=www.", "www. fails in eu, so its clients get another region"},

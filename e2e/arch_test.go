@@ -52,7 +52,8 @@ var layers = map[string][]string{
 	"healthmesh/agent":    {"healthmesh/check", "healthmesh/health", "healthmesh/load"},
 	"healthmesh/wire":     {"healthmesh/health"},
 	"healthmesh/view":     {"healthmesh/health", "healthmesh/wire"},
-	"healthmesh":          {"healthmesh/health", "healthmesh/view", "healthmesh/wire"},
+	"healthmesh/announce": {"healthmesh/health"},
+	"healthmesh":          {"healthmesh/announce", "healthmesh/health", "healthmesh/view", "healthmesh/wire"},
 }
 
 type pkg struct {

@@ -75,6 +75,9 @@ type trial struct {
 	faults []fault
 }
 
+// outwards begins the name of a trial whose agents are behind one-way firewalls. Each trial also runs in this way, with the same limits.
+const outwards = "outwards, "
+
 // atOnce is how many worlds run at the same time. Each uses a quarter of a core.
 const atOnce = 5
 
@@ -125,6 +128,16 @@ func TestFaults(t *testing.T) {
 	rounds := [][]trial{trials}
 	if *longFaults {
 		rounds = append(rounds, longTrials)
+	}
+	for i, round := range rounds {
+		for _, x := range round {
+			x.name = outwards + x.name
+			x.faults = slices.Clone(x.faults)
+			for j := range x.faults {
+				x.faults[j].name = outwards + x.faults[j].name
+			}
+			rounds[i] = append(slices.Clip(rounds[i]), x)
+		}
 	}
 	var verdicts []verdict
 	for _, round := range rounds {

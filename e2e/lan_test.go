@@ -20,12 +20,13 @@ import (
 // over loopback, without delay. All other packets go through TUN devices. The test reads them and delivers them with
 // the delay and the loss of the distance. So the kernel does not need netem.
 type lan struct {
-	t       *testing.T
-	name    string
-	hosts   [256]atomic.Pointer[host] // by the third octet of their addresses
-	cables  [][]*cable                // by source and destination place; nil within a place
-	cuts    atomic.Pointer[[]rule]
-	readers sync.WaitGroup
+	t        *testing.T
+	name     string
+	hosts    [256]atomic.Pointer[host] // by the third octet of their addresses
+	cables   [][]*cable                // by source and destination place; nil within a place
+	cuts     atomic.Pointer[[]rule]
+	firewall atomic.Pointer[rule] // drops packets also after heal; nil: none
+	readers  sync.WaitGroup
 }
 
 // A host has addresses in its own network, 198.18.x.0/24.
@@ -43,6 +44,11 @@ type packet []byte
 
 func (p packet) to() netip.Addr { return netip.AddrFrom4([4]byte(p[16:20])) }
 func (p packet) isUDP() bool    { return p[9] == unix.IPPROTO_UDP }
+
+// opensConnection tells if a packet is TCP with the flag SYN, and without ACK.
+func (p packet) opensConnection() bool {
+	return p[9] == unix.IPPROTO_TCP && p[int(p[0]&15)*4+13]&0x12 == 0x02
+}
 
 // A rule selects the packets between two hosts that are dropped.
 type rule func(from, to *host, p packet) bool
@@ -147,6 +153,9 @@ func (l *lan) read(from *host) {
 }
 
 func (l *lan) isCut(from, to *host, p packet) bool {
+	if drops := l.firewall.Load(); drops != nil && (*drops)(from, to, p) {
+		return true
+	}
 	return slices.ContainsFunc(*l.cuts.Load(), func(cuts rule) bool { return cuts(from, to, p) })
 }
 

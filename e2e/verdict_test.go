@@ -45,7 +45,7 @@ func (x trial) run(t *testing.T) (verdicts []verdict) {
 	for trial, faults := 1, x.faults; len(faults) > 0; {
 		left := len(faults)
 		passed := t.Run(faults[0].name, func(t *testing.T) {
-			w := newWorld(t, bin, x.load)
+			w := newWorld(t, bin, x.load, strings.HasPrefix(x.name, outwards))
 			for busy := false; !busy && len(faults) > 0; {
 				late := lateness()
 				v := w.runFault(faults[0])

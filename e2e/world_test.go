@@ -23,12 +23,14 @@ import (
 // clients. Reports and orders are signed.
 type world struct {
 	*lan
-	dir    string // has a folder for each node
-	bin    string
-	sites  []site            // the endpoints of places
-	load   int               // load that each region reports, of its capacity of 100; 0: none
-	failed map[int]time.Time // when each failed region failed
-	procs  map[string]*process
+	dir   string // has a folder for each node
+	bin   string
+	sites []site // the endpoints of places
+	load  int    // load that each region reports, of its capacity of 100; 0: none
+	// outwards: firewalls let no connection reach the agents, except in one region. So these agents have TLS streams. And all agents announce api.
+	outwards bool
+	failed   map[int]time.Time // when each failed region failed
+	procs    map[string]*process
 	*traffic
 }
 
@@ -54,11 +56,14 @@ func directorName(d int) string      { return fmt.Sprintf("director-%d", d) }
 func agentName(region, k int) string { return fmt.Sprintf("agent-%s-%d", places[region].name, k) }
 
 // newWorld creates a network and starts all nodes. It returns when every director answers each client with its region.
-func newWorld(t *testing.T, bin string, load int) *world {
+func newWorld(t *testing.T, bin string, load int, outwards bool) *world {
 	t.Helper()
-	w := &world{lan: newLAN(t), dir: t.TempDir(), bin: bin, load: load, procs: map[string]*process{}}
+	w := &world{lan: newLAN(t), dir: t.TempDir(), bin: bin, load: load, outwards: outwards, procs: map[string]*process{}}
 	w.writeFiles()
 	w.addHosts()
+	if outwards {
+		w.firewall.Store(new(rule(w.oneWay)))
+	}
 	if err := errors.Join(os.Mkdir(w.disk(), 0o700), unix.Mount("tmpfs", w.disk(), "tmpfs", 0, diskSize)); err != nil {
 		t.Fatal(err)
 	}
@@ -126,12 +131,32 @@ func (w *world) start(name, verb, addr string, args ...string) {
 
 func (w *world) startAgent(region, k int) {
 	w.t.Helper()
-	w.start(agentName(region, k), "agent", agentAt(region, k), "--region", places[region].name)
+	args := []string{"--region", places[region].name}
+	if w.outwards {
+		args = append(args, "--announce", w.path(places[region].name+".yaml"))
+	}
+	if w.isBehindFirewall(regionNet(region)) {
+		args = append(args, "--mesh", "none")
+	}
+	w.start(agentName(region, k), "agent", agentAt(region, k), args...)
+}
+
+// isBehindFirewall tells if the agents of a network can only connect outwards.
+func (w *world) isBehindFirewall(network byte) bool {
+	return w.outwards && network < directorNet(0) && network != regionNet(apSoutheast)
+}
+
+// oneWay matches what the firewalls drop: all UDP, and connections to agents.
+func (w *world) oneWay(from, to *host, p packet) bool {
+	if p.isUDP() {
+		return w.isBehindFirewall(from.network) || w.isBehindFirewall(to.network)
+	}
+	return w.isBehindFirewall(to.network) && p.opensConnection() && p.to().String() != endpointAt(to.place)
 }
 
 func (w *world) startDirector(d int) {
 	w.t.Helper()
-	w.start(directorName(d), "serve", directorAt(d), "--dns", directorAt(d)+":53", "--admin", "127.0.0.1:8053")
+	w.start(directorName(d), "serve", directorAt(d), "--dns", directorAt(d)+":53", "--admin", "127.0.0.1:8053", "--agents", directorAt(d)+":7947")
 }
 
 // nodes returns the names of all running nodes.

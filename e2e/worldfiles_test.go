@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"bytes"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -17,6 +18,7 @@ mesh:
   identity: node.key
   directors: [{{range .Directors}}"{{.}}", {{end}}]
   join: [{{range .Join}}"{{.}}:7946", {{end}}]
+  connect: [{{range .Connect}}"{{.}}:7947", {{end}}]
 regions:
 {{- range .Regions}}
   - {name: {{.Name}}, location: {{.Location}}, capacity: 100, agent_keys: [{{range .Keys}}"{{.}}", {{end}}]
@@ -33,10 +35,15 @@ zones:
         {{- range .Regions}}
           - {region: {{.Name}}, addresses: [{{.Endpoint}}]}
         {{- end}}
+    {{- if .Outwards}}
+    announced:
+      - {under: api, addresses: [198.18.0.0/16], check: {type: https, verify: off, path: /healthz}}
+    {{- else}}
       - name: api
         ttl: 30
         check: {type: https, verify: off, path: /healthz}
         regions: *regions
+    {{- end}}
 `
 
 // writeFiles makes a folder for each node, with its key and the configuration, which is the same for all.
@@ -53,11 +60,12 @@ func (w *world) writeFiles() {
 		Keys                     []string
 	}
 	var data struct {
-		Join, Directors []string
-		Regions         []region
-		Load            int
+		Join, Connect, Directors []string
+		Outwards                 bool
+		Regions                  []region
+		Load                     int
 	}
-	data.Load = w.load
+	data.Load, data.Outwards = w.load, w.outwards
 	var folders []string
 	keyOf := func(name string) string {
 		folders = append(folders, w.path(name))
@@ -67,11 +75,16 @@ func (w *world) writeFiles() {
 		return w.keygen("agent", filepath.Join(w.path(name), "node.key"))
 	}
 	for d := range directors {
-		data.Join = append(data.Join, directorAt(d))
+		data.Join, data.Connect = append(data.Join, directorAt(d)), append(data.Connect, directorAt(d))
 		data.Directors = append(data.Directors, keyOf(directorName(d)))
 	}
 	for r, p := range places {
-		data.Join = append(data.Join, agentAt(r, 0))
+		if !w.isBehindFirewall(regionNet(r)) {
+			data.Join = append(data.Join, agentAt(r, 0))
+		}
+		if err := os.WriteFile(w.path(p.name+".yaml"), fmt.Appendf(nil, "[{name: api.geo.example.com, addresses: [%s]}]", endpointAt(r)), 0o600); err != nil {
+			w.t.Fatal(err)
+		}
 		one := region{p.name, p.location, endpointAt(r), nil}
 		for k := range p.agents {
 			one.Keys = append(one.Keys, keyOf(agentName(r, k)))

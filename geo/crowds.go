@@ -81,7 +81,7 @@ type Place struct {
 func (m *Map) Places() []Place {
 	all := make([]Place, len(m.byPlace))
 	for i, n := range m.table.people() {
-		all[i] = Place{m.table.places.location(uint32(i)), int(m.byPlace[i]), n}
+		all[i] = Place{m.table.places.location(uint32(i)), int(m.rankingOf(i)), n}
 	}
 	return all
 }
@@ -90,7 +90,7 @@ func (m *Map) Places() []Place {
 func (m *Map) People() []float64 {
 	all := make([]float64, len(m.Rankings))
 	for place, n := range m.table.people() {
-		all[m.byPlace[place]] += n
+		all[m.rankingOf(place)] += n
 	}
 	return all
 }

@@ -33,7 +33,7 @@ type Config struct {
 	// the resolver. Optional.
 	Overrides string `mapstructure:"overrides"`
 	// A percentage, 1 to 100. Before a director uses new databases or overrides, it compares them with the old ones. If more than this percentage of the world's people would get
-	// another region for at least one service, it keeps the old ones. Then "nearcast status" says who would move. To use the new ones, run "nearcast geo accept". 100 is no limit. Optional, default 20.
+	// another region for at least one service, it keeps the old ones. Then "nearcast status" says who would move. To use the new ones, run "nearcast accept geo". 100 is no limit. Optional, default 20.
 	MaxMoved int `mapstructure:"max_moved"`
 }
 
@@ -122,7 +122,7 @@ func (t *Table) Size() int { return t.net4.size() + t.net6.size() + t.places.siz
 type Map struct {
 	Rankings []Ranking // all different
 	table    *Table
-	byPlace  []uint32 // the ranking of each place of the table
+	byPlace  []uint32 // see rankingOf
 
 	// Whole maps each network to its ranking.
 	Whole *Partition
@@ -130,21 +130,29 @@ type Map struct {
 
 func newMap(t *Table, rankings []Ranking, byPlace []uint32) *Map {
 	net4, net6 := fence(t.net4.mapped(byPlace), t.fences.net4), fence(t.net6.mapped(byPlace), t.fences.net6)
-	return &Map{rankings, t, byPlace, &Partition{net4.finish(), net6.finish()}}
+	return &Map{rankings, t, byPlace, &Partition{net4: net4.finish(), net6: net6.finish()}}
 }
 
 // Merge compiles a Partition, where class[r] is the class of ranking r. Neighbours with the same class become one network. It takes some milliseconds.
 func (m *Map) Merge(class []uint32) *Partition {
 	if !slices.ContainsFunc(class, func(c uint32) bool { return c != class[0] }) { // without borders, there are no fences
-		return &Partition{same[uint32](class[0]), same[uint64](class[0])}
+		return &Partition{net4: same[uint32](class[0]), net6: same[uint64](class[0])}
 	}
-	return &Partition{m.Whole.net4.mapped(class).finish(), m.Whole.net6.mapped(class).finish()}
+	if m.Whole.via != nil { // see Subset
+		via := make([]uint32, len(m.Whole.via))
+		for i, ranking := range m.Whole.via {
+			via[i] = class[ranking]
+		}
+		return &Partition{m.Whole.net4, m.Whole.net6, via}
+	}
+	return &Partition{net4: m.Whole.net4.mapped(class).finish(), net6: m.Whole.net6.mapped(class).finish()}
 }
 
 // A Partition maps each network to its class. It is immutable.
 type Partition struct {
 	net4 *runs[uint32]
 	net6 *runs[uint64]
+	via  []uint32 // the class for each value of the runs, if they belong to another partition; otherwise nil
 }
 
 // Lookup returns the class of an address: IPv4, or IPv6 by its first 64 bits. It also returns the length of the widest
@@ -152,7 +160,10 @@ type Partition struct {
 // prefix never crosses the borders of private or IPv4-wrapping networks (see fences). Lookup does not allocate.
 func (p *Partition) Lookup(addr netip.Addr) (class uint32, bits int) {
 	value, bits := lookup(p.net4, p.net6, addr)
-	return value &^ markFence, bits
+	if class = value &^ markFence; p.via != nil {
+		class = p.via[class]
+	}
+	return class, bits
 }
 
 // Size returns the memory that the partition takes, in bytes.

@@ -140,7 +140,7 @@ func refuseShrunk(sources, inUse []Source, problem Reporter) {
 	for _, path := range slices.Sorted(maps.Keys(now)) {
 		if n := now[path]; n < before[path]/2 {
 			problem("geo.database", fmt.Sprintf("%s: %d networks, less than half of the %d in use", cmp.Or(path, "the new files"), n, before[path]),
-				"a whole database; to change to a smaller one, run: nearcast geo accept")
+				"a whole database; to change to a smaller one, run: nearcast accept geo")
 		}
 	}
 }

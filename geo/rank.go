@@ -30,6 +30,8 @@ type Preference struct {
 	By     Criterion
 	BandKM float64 // sites that are at most this much farther away than the first of a group share its clients
 	Rules  []Rule  // the first rule that matches the location counts
+	// Anchors make the rankings coarse, so that there are few of them: each location counts as if it were at the nearest anchor. Mostly nil.
+	Anchors []Point
 }
 
 // A Criterion is what the sites are ranked by. Sites with the same distance keep their order.
@@ -136,16 +138,20 @@ func (p *Preference) Distances(l Location) []float64 {
 // A ranker computes rankings for one location after the other.
 type ranker struct {
 	*Preference
-	at    []vector
-	km    []float64 // by site
-	order []uint16  // all sites, the nearest first
-	key   []byte
+	at      []vector
+	anchors []vector
+	km      []float64 // by site
+	order   []uint16  // all sites, the nearest first
+	key     []byte
 }
 
 func newRanker(p *Preference) *ranker {
 	r := &ranker{Preference: p, at: make([]vector, len(p.Sites)), km: make([]float64, len(p.Sites)), order: make([]uint16, len(p.Sites))}
 	for i, s := range p.Sites {
 		r.at[i] = unit(s.Point)
+	}
+	for _, a := range p.Anchors {
+		r.anchors = append(r.anchors, unit(a))
 	}
 	return r
 }
@@ -189,6 +195,9 @@ func (r *ranker) rank(l Location) []byte {
 // measure sets the distance of each site.
 func (r *ranker) measure(l Location) {
 	from := unit(l.Point)
+	if len(r.anchors) > 0 {
+		from = slices.MinFunc(r.anchors, func(a, b vector) int { return cmp.Compare(distance(from, a), distance(from, b)) })
+	}
 	for i, s := range r.Sites {
 		switch {
 		case r.By == Position:

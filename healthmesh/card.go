@@ -187,7 +187,7 @@ func member(n memberlist.Node) view.Member {
 	if err != nil {
 		c.role = "unknown" // admit keeps these out
 	}
-	m := view.Member{Name: strings.TrimPrefix(n.Name, c.region+"/"), Role: c.role, Region: c.region, Addr: n.Address(), Keys: c.keys, Version: c.version, Config: c.digest.String(), Digest: c.digest}
+	m := view.Member{Name: strings.TrimPrefix(n.Name, c.region+"/"), Role: c.role, Region: c.region, Addr: n.Address(), Way: view.ByGossip, Keys: c.keys, Version: c.version, Config: c.digest.String(), Digest: c.digest}
 	if len(c.signature) > 0 {
 		m.Signer = wire.KeyID(c.signature)
 	}

@@ -22,7 +22,8 @@ import (
 
 // Config is the mesh as the configuration file states it.
 type Config struct {
-	// The node's address for gossip over UDP and TCP, "host:port".
+	// The node's address for gossip over UDP and TCP, "host:port". An agent behind NAT or a firewall can have "none" here, or --mesh none. Then it does not gossip and needs no
+	// gossip key: see mesh.connect.
 	Listen string `mapstructure:"listen"`
 	// The address at which other nodes reach this node, "host:port". Optional. You need it if the address differs from
 	// listen, or if listen is "[::]:port".
@@ -30,6 +31,9 @@ type Config struct {
 	// Addresses of other nodes, "host:port", at most 64. The node connects to all of them. If one does not answer, the node tries it again. The list can have the
 	// node itself, so it can be the same on all nodes.
 	Join []string `mapstructure:"join"`
+	// For agents with "--mesh none": the address of each director, "host:port", at most 64. These are the addresses in listen.agents. The agent keeps one TLS stream to each
+	// of them, and nobody connects to the agent. Both sides prove who they are with mesh.identity, so you also need mesh.directors and agent_keys. Optional.
+	Connect []string `mapstructure:"connect"`
 	// A file with the gossip keys, one on each line. "nearcast keygen mesh" makes one. All nodes need the same file. The
 	// first key encrypts, and all keys decrypt. Optional only if all nodes are on the same host.
 	KeyFile string `mapstructure:"key_file"`
@@ -86,13 +90,19 @@ func (c Config) withDefaults() Config {
 // Validate reports what is wrong with the mesh at key and returns it with its defaults filled in; dir is what paths are relative to.
 func (c Config) Validate(key, dir string, report valid.Reporter) Config {
 	c = c.withDefaults()
+	if c.Listen == NoGossip {
+		c.KeyFile, c.Advertise, c.Join = "", "", nil // they are for the other nodes that use this file
+		if len(c.Connect) == 0 {
+			report(key+".connect", nil, "the addresses of the directors (listen.agents), because this agent does not gossip")
+		}
+	}
 	if c.KeyFile != "" && !filepath.IsAbs(c.KeyFile) {
 		c.KeyFile = filepath.Join(dir, c.KeyFile)
 	}
 	listens := valid.HostPort(c.Listen, 0)
 	if c.Listen == "" {
 		report(key+".listen", c.Listen, acceptedListen)
-	} else if !listens {
+	} else if !listens && c.Listen != NoGossip {
 		report(key+".listen", c.Listen, acceptedHostPort)
 	}
 	switch {
@@ -103,14 +113,8 @@ func (c Config) Validate(key, dir string, report valid.Reporter) Config {
 	case c.Advertise == "" && listens && everywhere(c.Listen) && strings.Contains(host(c.Listen), ":"):
 		report(key+".advertise", c.Advertise, acceptedAdvertised)
 	}
-	if len(c.Join) > maxSeeds {
-		report(key+".join", len(c.Join), fmt.Sprintf("at most %d nodes", maxSeeds))
-	}
-	for i, seed := range c.Join {
-		if !valid.HostPort(seed, 1) || host(seed) == "" {
-			report(fmt.Sprintf("%s.join[%d]", key, i), seed, acceptedHostPort)
-		}
-	}
+	validateNodes(key+".join", c.Join, report)
+	validateNodes(key+".connect", c.Connect, report)
 	if len(c.Label) > maxLabel {
 		report(key+".label", c.Label, fmt.Sprintf("at most %d bytes", maxLabel))
 	}
@@ -136,6 +140,18 @@ func (c Config) Validate(key, dir string, report valid.Reporter) Config {
 		report(key+".key_file", c.KeyFile, acceptedKeyFile+": "+err.Error())
 	}
 	return c
+}
+
+// validateNodes reports what is wrong with a list of addresses.
+func validateNodes(key string, addrs []string, report valid.Reporter) {
+	if len(addrs) > maxSeeds {
+		report(key, len(addrs), fmt.Sprintf("at most %d nodes", maxSeeds))
+	}
+	for i, addr := range addrs {
+		if !valid.HostPort(addr, 1) || host(addr) == "" {
+			report(fmt.Sprintf("%s[%d]", key, i), addr, acceptedHostPort)
+		}
+	}
 }
 
 // KeyLists reads the lists of public keys of one configuration. Each key may be in one list only.

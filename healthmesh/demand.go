@@ -2,6 +2,7 @@ package healthmesh
 
 import (
 	"maps"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/memberlist"
@@ -70,7 +71,8 @@ func (c *eventLoop) sendDemand() {
 	}
 	c.demands.number = max(c.demands.number+1, c.own.number.Incarnation+uint64(time.Since(c.own.born).Milliseconds()))
 	encoded := make(map[string][]byte, len(latest.regions))
-	sendTo := func(n memberlist.Node, region string) {
+	sendTo := func(agent string, send func([]byte) error) {
+		region := regionOf(agent)
 		demand, ok := latest.regions[region]
 		if !ok {
 			return
@@ -78,21 +80,29 @@ func (c *eventLoop) sendDemand() {
 		if encoded[region] == nil {
 			encoded[region] = wire.EncodeDemand(&wire.Demand{Director: c.o.Name, Region: region, Life: c.own.number.Incarnation, Number: c.demands.number, Queries: latest.queries, Demand: demand}, c.o.Identity)
 		}
-		if err := c.packets.send(n, encoded[region]); err != nil {
-			c.o.Log.Debug("packet to an agent not sent", "agent", n.Name, "error", err) // the next one comes soon
+		if err := send(encoded[region]); err != nil {
+			c.o.Log.Debug("packet to an agent not sent", "agent", agent, "error", err) // the next one comes soon
 		}
 	}
-	for _, n := range c.membership.nodes {
-		sendTo(n, member(n).Region)
+	for _, n := range c.agents() {
+		sendTo(n.Name, func(m []byte) error { return c.packets.send(n, m) })
 	}
-	// A thief of the gossip key can say that agents are dead, although they still report.
+	for _, t := range c.tunnels.all() {
+		sendTo(t.name, t.send)
+	}
+}
+
+// agents returns the agents among the members, and some that were lost within sendAnyway. A thief of the gossip key can say that agents are dead, although they still report.
+func (c *eventLoop) agents() []memberlist.Node {
+	all := slices.DeleteFunc(slices.Clone(c.membership.nodes), func(n memberlist.Node) bool { return regionOf(n.Name) == "" })
 	lost := 0
 	for _, p := range c.membership.peers {
 		if n, ok := p.node(); ok && !p.isAmong(c.membership.nodes) && p.Region != "" && !p.Left && time.Since(p.Seen) < sendAnyway && lost < maxDirect {
 			lost++
-			sendTo(n, p.Region)
+			all = append(all, n)
 		}
 	}
+	return all
 }
 
 // applyDemand takes a director's message to the agents of this node's region.

@@ -16,6 +16,7 @@ const maxInbox = 2 * maxTable
 type inbox struct {
 	ready   chan struct{} // has a token when something waits
 	dropped atomic.Uint64
+	lists   *inbox // gets the messages about announced names; nil in that inbox itself
 
 	mu     sync.Mutex
 	queues map[string]*queue // guarded by mu: by group; none is empty
@@ -43,10 +44,17 @@ const (
 	partsAtOnce     = 32  // parts of reports that the event loop takes at once. Their signatures take 2 ms
 )
 
-func newInbox() *inbox { return &inbox{ready: make(chan struct{}, 1), queues: make(map[string]*queue)} }
+func newInbox() *inbox {
+	lists := &inbox{ready: make(chan struct{}, 1), queues: make(map[string]*queue)}
+	return &inbox{ready: make(chan struct{}, 1), queues: make(map[string]*queue), lists: lists}
+}
 
 // putPacket adds a message that came in a packet. It keeps b.
 func (i *inbox) putPacket(b []byte, from sender) {
+	if len(b) > 0 && (b[0] == wire.KindSummary || b[0] == wire.KindLists) {
+		i.lists.put(message{Message: wire.Message{Raw: b}, from: from, size: len(b) + messageOverhead})
+		return
+	}
 	m, err := wire.DecodePacket(b, time.Now())
 	i.put(message{Message: m, from: from, size: len(b) + messageOverhead, err: err})
 }

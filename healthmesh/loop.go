@@ -33,6 +33,8 @@ type eventLoop struct {
 	joiner      *joiner
 	antiEntropy *antiEntropy
 	packets     packetSender
+	tunnels     *tunnels
+	lists       *listExchanger
 	requests    requests
 	published   published
 
@@ -208,6 +210,7 @@ func (c *eventLoop) run(ctx context.Context) {
 			now := time.Now()
 			dirty = c.sendStatus(now)
 			c.repeatOrders(now)
+			c.askForReports(now)
 		case now := <-spread.C:
 			c.spreadReports(now)
 		case <-evaluate:

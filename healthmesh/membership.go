@@ -25,6 +25,7 @@ type membership struct {
 	cardNumber uint64               // of this node's last card
 	updateNode func()               // tells others of a new card; nil before the node has begun
 
+	tunnels   tunnelMembers
 	unlisted  map[string]unlistedNode // nodes that run and are refused, by name
 	differing map[string]time.Time    // since when nodes have had another configuration than this director; empty at agents
 }
@@ -87,6 +88,12 @@ func (c *eventLoop) updateMembers(now time.Time) bool {
 	c.gossip.links.Store(c.gossip.links.Load().linkTo(append(known, c.membership.nodes...), c.keys.private))
 	addrs := c.membership.peers.lost(c.membership.nodes)
 	c.joiner.peers.Store(&addrs)
+	c.updateTunnelMembers(now)
+	c.updateListPeers()
+	if c.o.Config.Listen == NoGossip { // a director may have just started, and has no report yet
+		c.sendStatus(now)
+		c.askForReports(now)
+	}
 	c.save(nil)
 	return true
 }
@@ -113,21 +120,25 @@ func (c *eventLoop) noteGone(before []memberlist.Node) {
 			p.Left = left
 			c.membership.peers[name] = p
 		}
-		switch {
-		case !c.gossip.gated: // a mesh without a gossip key does not show how a node went
+		// A mesh without a gossip key does not show how a node went. An agent can miss the last message of a node. Directors get it several times.
+		if !c.gossip.gated || !left && c.o.Role == roleAgent {
 			c.logOf(name).Log(slog.LevelInfo, "a node is gone from the mesh", "member", name)
-		case left:
-			c.logOf(name).Log(slog.LevelInfo, "a node left the mesh", "member", name)
-		case c.o.Role == roleAgent: // an agent can miss the last message of a node. Directors get it several times, and they warn
-			c.logOf(name).Log(slog.LevelInfo, "a node is gone from the mesh", "member", name)
-		default:
-			c.logOf(name).Log(slog.LevelWarn, "a node disappeared without a normal stop: see if it runs, and if you can reach it from this machine", "member", name)
+		} else {
+			c.logGone(name, left)
 		}
 	}
 	for name := range is {
 		if !was[name] && name != c.gossip.name {
 			c.logOf(name).Log(slog.LevelInfo, "a node joined the mesh", "member", name)
 		}
+	}
+}
+
+func (c *eventLoop) logGone(name string, left bool) {
+	if left {
+		c.logOf(name).Log(slog.LevelInfo, "a node left the mesh", "member", name)
+	} else {
+		c.logOf(name).Log(slog.LevelWarn, "a node disappeared without a normal stop: see if it runs, and if you can reach it from this machine", "member", name)
 	}
 }
 
@@ -142,6 +153,9 @@ func (c *eventLoop) goneNodes(now time.Time) (all []view.Gone) {
 	shown := make(map[string]bool, len(c.membership.nodes))
 	for _, n := range c.membership.nodes {
 		shown[n.Name] = true
+	}
+	for name := range c.membership.tunnels.here {
+		shown[name] = true
 	}
 	otherKey := *c.joiner.refused.Load()
 	for _, p := range c.membership.peers.list() {
@@ -158,6 +172,12 @@ func (c *eventLoop) goneNodes(now time.Time) (all []view.Gone) {
 		}
 		all = append(all, g)
 	}
+	for _, g := range c.membership.tunnels.gone {
+		if !shown[memberName(g.Region, g.Name)] && now.Sub(g.Since) < goneShown {
+			all = append(all, g)
+		}
+	}
+	slices.SortStableFunc(all, func(a, b view.Gone) int { return b.Since.Compare(a.Since) })
 	for _, name := range slices.Sorted(maps.Keys(c.membership.unlisted)) {
 		if u := c.membership.unlisted[name]; !shown[name] && now.Sub(u.last) < unlistedTime {
 			all = append(all, view.Gone{Member: u.Member, Refused: u.reason()})

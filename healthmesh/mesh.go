@@ -7,6 +7,7 @@ import (
 	"context"
 	"crypto/ecdh"
 	"crypto/hpke"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -21,6 +22,7 @@ import (
 	"github.com/hashicorp/go-msgpack/v2/codec"
 	"github.com/hashicorp/memberlist"
 
+	"github.com/nearcast/nearcast/healthmesh/announce"
 	"github.com/nearcast/nearcast/healthmesh/health"
 	"github.com/nearcast/nearcast/healthmesh/view"
 	"github.com/nearcast/nearcast/healthmesh/wire"
@@ -30,13 +32,15 @@ import (
 // Options are what a node needs beside its Config.
 type Options struct {
 	Config   Config
-	Name     string         // unique in the mesh, and the same over restarts; at most 128 bytes
-	Role     string         // "director" or "agent"
-	Region   string         // an agent's
-	Dir      string         // state folder of this node and no other, made if absent
-	Plan     *view.Plan     // what the configuration says of regions; nil: nothing
-	Identity *wire.Identity // what this node signs with; nil: nothing
-	Version  string         // of the program. Others see 24 characters
+	Name     string          // unique in the mesh, and the same over restarts; at most 128 bytes
+	Role     string          // "director" or "agent"
+	Region   string          // an agent's
+	Dir      string          // state folder of this node and no other, made if absent
+	Plan     *view.Plan      // what the configuration says of regions; nil: nothing
+	Identity *wire.Identity  // what this node signs with; nil: nothing
+	Version  string          // of the program. Others see 24 characters
+	Lists    *announce.Store // the announced names; the mesh saves them and keeps them up to date. nil: a store without a disk
+	Agents   string          // of a director: "host:port" for the TLS streams of agents; "": none
 	Log      *slog.Logger
 
 	// These replace the machine's own network, clock and disk. Nil: the machine's own.
@@ -57,7 +61,7 @@ const (
 // Mesh is a node's part in the mesh. One goroutine owns its table.
 type Mesh struct {
 	loop *eventLoop
-	list *memberlist.Memberlist
+	list *memberlist.Memberlist // nil for an agent that does not gossip
 	addr string
 
 	moved map[string]float64 // of a director: see health.Demand, by region. Only TellDemand uses it
@@ -66,8 +70,10 @@ type Mesh struct {
 	stopLoop    context.CancelFunc
 	stopWriter  context.CancelFunc
 	joining     sync.WaitGroup // the joiner and anti-entropy
+	stopTunnels context.CancelFunc
+	exchanging  sync.WaitGroup // tunnels, and the exchange of lists
 	running     sync.WaitGroup // the event loop
-	writing     sync.WaitGroup // the state writer
+	writing     sync.WaitGroup // the writers of the state and of the lists
 	stopped     chan struct{}  // closed when Close begins to stop the goroutines
 	closing     sync.Once
 	closed      error
@@ -97,28 +103,56 @@ func Start(o Options) (*Mesh, error) {
 		o.Log.Error("the state file cannot be written", "error", err)
 	}
 	c := newEventLoop(o, past)
-	conf, err := listConfig(o, keys, c.gossip)
-	if err != nil {
+	c.keys.latest, c.keys.file, c.keys.listed = ring, keyFile, ring != nil && past.RingListed
+	c.gossip.plan = c.plan.Load
+	m := &Mesh{loop: c, moved: make(map[string]float64), stopped: make(chan struct{})}
+	var secure *tls.Config
+	if o.Agents != "" || o.Config.Listen == NoGossip {
+		if secure, err = c.tunnels.tlsConfig(); err != nil {
+			return nil, err
+		}
+	}
+	var agents net.Listener
+	if o.Agents != "" {
+		if agents, err = net.Listen("tcp", o.Agents); err != nil {
+			return nil, fmt.Errorf("%w. Choose another address with listen.agents or --agents", err)
+		}
+	}
+	if o.Config.Listen == NoGossip {
+		c.packets.interval = o.Config.Beat
+	} else if err := m.startGossip(keys); err != nil {
+		if agents != nil {
+			err = errors.Join(err, agents.Close())
+		}
 		return nil, err
 	}
-	c.keys.installed, c.keys.latest, c.keys.file = conf.Keyring, ring, keyFile
-	c.keys.listed = ring != nil && past.RingListed
+	m.run(agents, secure)
+	return m, nil
+}
+
+// startGossip binds, and connects the event loop to memberlist.
+func (m *Mesh) startGossip(keys [][]byte) error {
+	c, o := m.loop, m.loop.o
+	conf, err := listConfig(o, keys, c.gossip)
+	if err != nil {
+		return err
+	}
+	c.keys.installed, c.lists.gated = conf.Keyring, c.gossip.gated
 	c.publishCard()
-	c.gossip.plan = c.plan.Load
 	list, err := memberlist.Create(conf)
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("mesh on %s: %w", o.Config.Listen, err), conf.Transport.Shutdown())
+		return errors.Join(fmt.Errorf("mesh on %s: %w", o.Config.Listen, err), conf.Transport.Shutdown())
 	}
 	if len(keys) == 0 {
 		o.Log.Warn("gossip is neither encrypted nor authenticated: there is no key file", "listen", o.Config.Listen)
 	}
-	m := &Mesh{loop: c, list: list, moved: make(map[string]float64), stopped: make(chan struct{})}
-	m.addr = net.JoinHostPort(host(o.Config.Listen), strconv.Itoa(conf.BindPort))
+	m.list, m.addr = list, net.JoinHostPort(host(o.Config.Listen), strconv.Itoa(conf.BindPort))
 	c.membership.updateNode = func() { _ = list.UpdateNode(metaTimeout) } // an error says that others have it later
 	c.membership.addr = hostPort(*list.LocalNode())
 	c.publishCard() // the card is for this address
 	c.updateView(time.Now())
 	c.packets.send = func(n memberlist.Node, b []byte) error { return list.SendBestEffort(&n, b) }
+	c.packets.stream = func(n memberlist.Node, b []byte) error { return list.SendReliable(&n, b) }
 	c.packets.write, c.packets.interval = writerTo(conf), conf.GossipInterval
 	c.keys.offer.write = func(to memberlist.Node, packet []byte) error {
 		_, err := conf.Transport.(memberlist.NodeAwareTransport).WriteToAddress(packet, to.FullAddress())
@@ -136,8 +170,7 @@ func Start(o Options) (*Mesh, error) {
 	if f, ok := conf.Transport.(*filter); ok {
 		f.start()
 	}
-	m.run()
-	return m, nil
+	return nil
 }
 
 // complete fills in defaults and refuses what the mesh cannot work with.
@@ -205,6 +238,8 @@ func newEventLoop(o Options, past nodeState) *eventLoop {
 		saving:    saving{writer: newStateWriter(o.Disk, o.Log)},
 		asked:     askedNodes{shared: make(map[string]time.Time), answers: make(map[string]answer)},
 	}
+	plan := func() *view.Plan { return c.plan.Load().OrEmpty() }
+	c.tunnels, c.lists = newTunnels(o, c.gossip, plan), newListExchanger(o, c.gossip, plan)
 	c.rejected.init(o.Log)
 	c.reports.table.LearnNumbers(past.Numbers, now)
 	if o.Plan != nil {
@@ -226,16 +261,30 @@ func newEventLoop(o Options, past nodeState) *eventLoop {
 	return c
 }
 
-// run starts the goroutines. Close ends them.
-func (m *Mesh) run() {
+// run starts the goroutines. Close ends them. agents is the listener for tunnels, nil if there is none.
+func (m *Mesh) run(agents net.Listener, secure *tls.Config) {
+	c := m.loop
+	exchanging, stopTunnels := context.WithCancel(context.Background())
 	joining, stopJoining := context.WithCancel(context.Background())
 	running, stopLoop := context.WithCancel(context.Background())
 	writing, stopWriter := context.WithCancel(context.Background())
-	m.stopJoining, m.stopLoop, m.stopWriter = stopJoining, stopLoop, stopWriter
-	m.joining.Go(func() { m.loop.joiner.run(joining) })
-	m.joining.Go(func() { m.loop.antiEntropy.run(joining) })
-	m.running.Go(func() { m.loop.run(running) })
-	m.writing.Go(func() { m.loop.saving.writer.run(writing.Done()) })
+	m.stopJoining, m.stopLoop, m.stopWriter, m.stopTunnels = stopJoining, stopLoop, stopWriter, stopTunnels
+	saved := c.lists.store.Lists()
+	m.writing.Go(func() { c.lists.store.Save(saved, writing.Done()) })
+	m.writing.Go(func() { c.saving.writer.run(writing.Done()) })
+	m.running.Go(func() { c.run(running) })
+	m.exchanging.Go(func() { c.lists.run(exchanging) })
+	if agents != nil {
+		m.exchanging.Go(func() { c.tunnels.accept(exchanging, agents, secure) })
+	}
+	if m.list == nil {
+		for _, addr := range c.o.Config.Connect {
+			m.exchanging.Go(func() { c.tunnels.connect(exchanging, addr, secure) })
+		}
+		return
+	}
+	m.joining.Go(func() { c.joiner.run(joining) })
+	m.joining.Go(func() { c.antiEntropy.run(joining) })
 }
 
 // Addr returns the address that the node listens on. If Listen has port 0, it has the port that the system chose.
@@ -245,6 +294,7 @@ func (m *Mesh) Addr() string { return m.addr }
 func (m *Mesh) Settled(ctx context.Context) {
 	select {
 	case <-m.loop.published.settled:
+		m.settleLists(ctx)
 	case <-m.stopped:
 	case <-ctx.Done():
 	}
@@ -350,7 +400,12 @@ func (m *Mesh) leave(ctx context.Context) {
 	case <-ctx.Done():
 		return
 	}
-	if last := <-reply; last != nil {
+	last := <-reply
+	m.loop.tunnels.sayGoodbye(ctx)
+	if m.list == nil {
+		return
+	}
+	if last != nil {
 		m.sendToDirectors(ctx, last)
 	}
 	if m.loop.o.Role == roleDirector {
@@ -402,9 +457,13 @@ func (m *Mesh) sendToDirectors(ctx context.Context, message []byte) {
 func (m *Mesh) stop(ctx context.Context) error {
 	close(m.stopped)
 	m.stopJoining()
-	err := m.list.Shutdown()
+	var err error
+	if m.list != nil {
+		err = m.list.Shutdown()
+	}
 	m.stopLoop()
-	if !wait(ctx, &m.running) || !wait(ctx, &m.joining) {
+	m.stopTunnels()
+	if !wait(ctx, &m.running) || !wait(ctx, &m.joining) || !wait(ctx, &m.exchanging) {
 		err = errors.Join(err, fmt.Errorf("mesh is still stopping: %w", ctx.Err()))
 	}
 	m.stopWriter() // last: it writes what the others left

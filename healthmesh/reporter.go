@@ -191,6 +191,11 @@ func (c *eventLoop) directors() []memberlist.Node {
 }
 
 func (c *eventLoop) toDirectors(m []byte) {
+	if c.o.Role == roleAgent {
+		for _, t := range c.tunnels.all() {
+			_ = t.send(m) // if it is full, the path is dead
+		}
+	}
 	for _, n := range c.directors() {
 		if err := c.packets.send(n, m); err != nil {
 			c.o.Log.Debug("packet to a director not sent", "director", n.Name, "error", err) // gossip sends it again

@@ -20,6 +20,7 @@ const (
 // A packetSender sends packets to nodes. It does not know if they arrive.
 type packetSender struct {
 	send     func(memberlist.Node, []byte) error // one user message
+	stream   func(memberlist.Node, []byte) error // the same over TCP. It can wait for some seconds
 	write    func(memberlist.Node, []byte) error // any message of memberlist
 	interval time.Duration                       // between two rounds of gossip
 }

@@ -71,7 +71,7 @@ func (c *eventLoop) updatePushPull(now time.Time) {
 // publishView publishes a new view. It returns true if more than loads and capacities changed.
 func (c *eventLoop) publishView(now time.Time) (changed bool) {
 	old := c.published.view.Load()
-	v := view.Compose(c.reports.shown, c.orders.Orders, membersOf(c.membership.nodes), now)
+	v := view.Compose(c.reports.shown, c.orders.Orders, c.allMembers(), now)
 	v.Starts = v.NextStarts(old, c.orders.Orders, c.plan.Load().OrEmpty(), now)
 	v.Gone = c.goneNodes(now)
 	v.Differences = c.compareConfigurations(v.Members, now)

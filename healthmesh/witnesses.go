@@ -45,11 +45,17 @@ func (c *eventLoop) assignWitnesses() {
 	}
 	now := time.Now()
 	since := now.Add(-witnessMemory(len(c.membership.nodes), c.o.Config.Lease))
-	self := view.AgentKey{Region: c.o.Region, Name: c.o.Name}
-	heard := []view.AgentKey{self}
+	var known []view.AgentKey
+	if c.o.Config.Listen == NoGossip { // it has no members, but it gets all reports from the directors
+		known, since = c.reports.table.AgentKeys(), now.Add(-c.o.Config.Lease-3*c.reportsPause())
+	}
 	for _, n := range c.membership.nodes {
 		m := member(n)
-		key := view.AgentKey{Region: m.Region, Name: m.Name}
+		known = append(known, view.AgentKey{Region: m.Region, Name: m.Name})
+	}
+	self := view.AgentKey{Region: c.o.Region, Name: c.o.Name}
+	heard := []view.AgentKey{self}
+	for _, key := range known {
 		if key != self && c.reports.table.HasAgent(key, since) {
 			heard = append(heard, key)
 		}

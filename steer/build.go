@@ -182,15 +182,16 @@ func makeRecords(svc *zones.Service, m zones.Member, b *memberState, failOpen bo
 		}
 	}
 	var rrs []dns.RR
+	owner := svc.Owner()
 	for i, e := range endpoints(m) {
 		if e.family == f && (failOpen || b.endpoints[i] == best(states)) {
-			rrs = append(rrs, record(svc.Name, b.ttl, e))
+			rrs = append(rrs, record(owner, b.ttl, e))
 		}
 	}
 	if rrs == nil {
 		return nil
 	}
-	set, err := zones.NewRRset(rrs, svc.Name, "", svc.Zone.Name)
+	set, err := zones.NewRRset(rrs, owner, "", svc.Zone.Name)
 	if err != nil {
 		panic(fmt.Sprintf("an endpoint of %s that was checked at load does not pack: %v", svc.Name, err))
 	}

@@ -143,7 +143,7 @@ func (s *Snapshot) hidesFailure(v *view.View, svc *zones.Service, j int) bool {
 	region := s.regionName(svc, uint16(j))
 	r := v.Regions[region]
 	return v.Freeze != nil && r != nil && s.members[svc.Index][j].best(svc) == Up && s.getsClients(svc, j) && !slices.ContainsFunc(svc.Members[j].Endpoints(), func(name string) bool {
-		return !r.Endpoints[health.ID(svc.Name, region, name)].Hidden.Fails()
+		return !r.Endpoints[health.ID(svc.HealthName(), region, name)].Hidden.Fails()
 	})
 }
 
@@ -153,7 +153,7 @@ func (s *Snapshot) evidence(v *view.View, r *view.Region, svc *zones.Service, j 
 	var bad []string
 	alike, up, hidden := map[string]bool{}, 0, false
 	for _, e := range endpoints(svc.Members[j]) {
-		end := r.Endpoints[health.ID(svc.Name, s.regionName(svc, uint16(j)), e.name)]
+		end := r.Endpoints[health.ID(svc.HealthName(), s.regionName(svc, uint16(j)), e.name)]
 		hidden = hidden || end.Hidden != health.Unknown
 		if end.State == health.Up {
 			up++

@@ -105,7 +105,7 @@ func appendMemberChanges(all []Change, before, after *Snapshot, v *view.View, ol
 		}
 		reason := "checks succeed"
 		if r := v.Regions[region]; r != nil && is.endpoints[k] != health.Up {
-			reason = r.Endpoints[health.ID(svc.Name, region, e.name)].Reason
+			reason = r.Endpoints[health.ID(svc.HealthName(), region, e.name)].Reason
 		}
 		all = appendChange(all, Change{
 			Region: region, Endpoint: e.name, From: was.endpoints[k0].String(), To: is.endpoints[k].String(), Cause: reason,
@@ -151,7 +151,7 @@ func (s *Snapshot) member(svc *zones.Service, region string) int {
 
 // failsOpen tells if some clients of a service get answers although none of their regions is up.
 func (s *Snapshot) failsOpen(svc *zones.Service) bool {
-	return s.noneUp(svc, allMembers(svc)) || slices.ContainsFunc(svc.Rules, func(r zones.Rule) bool { return r.Only && s.noneUp(svc, slices.Concat(r.Groups...)) })
+	return s.noneUp(svc, allMembers(svc)) || slices.ContainsFunc(svc.Rules, func(r zones.Rule) bool { return r.Only && r.Groups != nil && s.noneUp(svc, slices.Concat(r.Groups...)) })
 }
 
 // openText says which clients get answers although none of their regions is up, and what to do. It is "" if there are no such clients.
@@ -161,7 +161,7 @@ func (s *Snapshot) openText(svc *zones.Service) string {
 	}
 	var parts []string
 	for i, r := range svc.Rules {
-		if members := slices.Concat(r.Groups...); r.Only && s.noneUp(svc, members) {
+		if members := slices.Concat(r.Groups...); r.Only && members != nil && s.noneUp(svc, members) {
 			parts = append(parts, fmt.Sprintf("no region of rule %d is up, so clients in %s get %s; repair %s, or undrain it%s",
 				i+1, &r.Clients, s.instead(svc, members, r.LastResort), strings.Join(s.nameList(svc, members), " or "), s.orReturn(svc, members)))
 		}

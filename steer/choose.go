@@ -33,7 +33,12 @@ func (c priorityGroups) nearest() []uint16 { return c.members[:c.ends[0]] }
 func (c priorityGroups) areGuests(at int) bool { return c.displaced || at >= c.ends[0] }
 
 // preferred returns the first group of a ranking, also if it is down. The clients are own clients of these members, and guests of all others.
-func preferred(r geo.Ranking) []uint16 { return r.Order[:r.Reach[0]+1] }
+func preferred(r geo.Ranking) []uint16 {
+	if len(r.Order) == 0 { // no region of the rule announces the name
+		return nil
+	}
+	return r.Order[:r.Reach[0]+1]
+}
 
 // tierOf returns the best state in which the given members can answer: Up, else Unknown, or else Waiting. If no member has one of these states,
 // the service fails open.

@@ -3,6 +3,7 @@ package steer
 import (
 	"math"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/nearcast/nearcast/geo"
@@ -52,7 +53,12 @@ type Stage struct {
 // the choice that Pick read. v must be the newest view; it tells why regions are in their states.
 func (s *Snapshot) ExplainPick(v *view.View, svc *zones.Service, p *Pick, a Asker) *Explanation {
 	e := &Explanation{Service: svc.Name, Policy: svc.Policy.String(), FailOpen: p.FailOpen, Candidates: []Candidate{}}
-	e.add("service", "%s", svc.Name)
+	if svc.Subtree != nil {
+		e.Service = svc.HealthName()
+		e.add("service", "announced under %s by %s", strings.TrimSuffix(svc.Subtree.Under, "."), strings.Join(s.nameList(svc, allMembers(svc)), ", "))
+	} else {
+		e.add("service", "%s", svc.Name)
+	}
 	if !provides(svc, p.family) {
 		e.add("pick", "no region, since none has %s records", p.family)
 		return e

@@ -44,7 +44,7 @@ func faultOf(svc *zones.Service, member int, r *view.Region, region string, stat
 		if own && e.family != f {
 			continue
 		}
-		end := r.Endpoints[health.ID(svc.Name, region, e.name)]
+		end := r.Endpoints[health.ID(svc.HealthName(), region, e.name)]
 		if end.Since >= one.began {
 			one.began, one.at = end.Since, end.At
 		}

@@ -48,7 +48,7 @@ func Assume(set *zones.Set, a Assumption) *view.View {
 				if gone[end] != "" || slices.Contains(a.Down, name) {
 					e = view.Endpoint{State: health.Unreachable, Reason: "assumed to be down", Since: 1}
 				}
-				v.Regions[name].Endpoints[health.ID(svc.Name, name, end)] = e
+				v.Regions[name].Endpoints[health.ID(svc.HealthName(), name, end)] = e
 			}
 		}
 	}

@@ -2,6 +2,7 @@ package steer
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"slices"
 	"strings"
@@ -11,6 +12,7 @@ import (
 	"github.com/nearcast/nearcast/healthmesh/health"
 	"github.com/nearcast/nearcast/healthmesh/view"
 	"github.com/nearcast/nearcast/internal/loglimit"
+	"github.com/nearcast/nearcast/zones"
 )
 
 // Mesh provides the newest view, and signals when there is a new one.
@@ -199,7 +201,7 @@ func (k *Keeper) rebuild(s *Rankings, cause string) {
 	changes := Changes(before, after, v)
 	after.since = before.since.with(changes, time.Now())
 	k.snapshot.Store(after)
-	k.logChanges(changes)
+	k.logChanges(changes, s.Set)
 	told := []any{"number", after.Generation, "cause", cause}
 	if s != before.Rankings {
 		k.lines.Of("").Log(slog.LevelInfo, "new snapshot", told...)
@@ -214,8 +216,9 @@ func (k *Keeper) rebuild(s *Rankings, cause string) {
 }
 
 // logChanges logs one line for each change of the answers: a warning if a region or an endpoint leaves them, and if answers contradict the health checks.
-func (k *Keeper) logChanges(changes []Change) {
+func (k *Keeper) logChanges(changes []Change, set *zones.Set) {
 	for _, c := range changes {
+		c.Services = titles(c.Services, set)
 		level := slog.LevelInfo
 		if c.alarms || c.leaves() {
 			level = slog.LevelWarn
@@ -230,6 +233,28 @@ func (k *Keeper) logChanges(changes []Change) {
 		}
 		k.lines.Of(c.Region).Log(level, c.event(), append(fields, "state", c.To, "before", c.From, "services", strings.Join(c.Services, ", "), "cause", c.Cause)...)
 	}
+}
+
+// maxLogged is how many services a line of the log names.
+const maxLogged = 20
+
+// titles returns the titles of the first services, and the number of the other names. The services are in the order of the set.
+func titles(services []string, set *zones.Set) (all []string) {
+	more := 0
+	for _, svc := range set.Services {
+		if len(services) == 0 || services[0] != svc.Name {
+			continue
+		}
+		if services = services[1:]; len(all) < maxLogged {
+			all = append(all, svc.Title())
+		} else {
+			more += max(len(svc.Names), 1)
+		}
+	}
+	if more > 0 {
+		all = append(all, fmt.Sprintf("and %d more", more))
+	}
+	return all
 }
 
 func (k *Keeper) tellDeparture(d *Departure) {

@@ -19,9 +19,10 @@ type Rankings struct {
 	Table *geo.Table
 	// Settings are the server's settings for these zones. steer does not use them. They are part of the snapshot so
 	// that a query always sees matching zones and settings.
-	Settings any
-	services []ranked   // by Service.Index
-	places   *geo.Table // Table without the lists of rules
+	Settings  any
+	services  []ranked            // by Service.Index
+	places    *geo.Table          // Table without the lists of rules
+	announced map[mapKey]*geo.Map // the maps of announced services, for the next WithAnnounced
 }
 
 // ranked has the rankings of one service's members.
@@ -80,23 +81,29 @@ func Rank(set *zones.Set, table *geo.Table) *Rankings {
 	s := &Rankings{Set: set, Table: table, places: places, services: make([]ranked, len(set.Services))}
 	shared := map[string]*geo.Map{}
 	for i, svc := range set.Services {
-		r := ranked{preference: preference(svc, set.Regions, lists), private: privateNetworksOf(svc)}
-		if !dependsOnPlace(svc) {
-			r.rankings = []geo.Ranking{r.preference.Rank(geo.Location{})} // the same for all locations
-		} else {
+		r := newRanked(svc, set.Regions, lists)
+		if r.private = privateNetworksOf(svc); dependsOnPlace(svc) {
 			key := sameRanking(svc)
 			if shared[key] == nil {
 				shared[key] = table.Rank(r.preference)
 			}
-			r.network = shared[key]
-			r.rankings = r.network.Rankings
-		}
-		for _, m := range svc.Members {
-			r.seeds = append(r.seeds, seed(svc.Name, set.Regions[m.Region].Name))
+			r.network, r.rankings = shared[key], shared[key].Rankings
 		}
 		s.services[i] = r
 	}
 	return s
+}
+
+// newRanked ranks the members of a service, unless this depends on the place of the client. Then the caller must add the map.
+func newRanked(svc *zones.Service, regions []zones.Region, lists networkLists) ranked {
+	r := ranked{preference: preference(svc, regions, lists)}
+	if !dependsOnPlace(svc) {
+		r.rankings = []geo.Ranking{r.preference.Rank(geo.Location{})} // the same for all locations
+	}
+	for _, m := range svc.Members {
+		r.seeds = append(r.seeds, seed(svc.HealthName(), regions[m.Region].Name))
+	}
+	return r
 }
 
 // CrowdsOfBoth returns the world's people by place, for a comparison of two configurations with the same geographic data. The people in a list of networks of either
@@ -146,7 +153,7 @@ type networkLists struct {
 
 func listsOf(set *zones.Set) networkLists {
 	l := networkLists{at: map[string]int{}}
-	for _, svc := range set.Services {
+	for _, svc := range set.WithTemplates() {
 		for _, r := range svc.Rules {
 			key := r.Clients.List()
 			if _, ok := l.at[key]; !ok && key != "" {

@@ -34,6 +34,9 @@ func (x *explainer) stages(e *Explanation, l geo.Location) {
 			group = "the first live region of the rule, and those in brackets with it"
 		}
 	}
+	if x.Rankings.services[svc.Index].preference.Anchors != nil {
+		rank += fmt.Sprintf(" (as seen from the region that is nearest to the client, because the announced names have more than %d different sets of regions)", maxExact)
+	}
 	e.add("rank", "%s: %s", rank, strings.Join(order, ", "))
 	if g.lastResort != nil {
 		e.add("group", "no region is up, so the last resort answers: %s", strings.Join(g.lastResort.Endpoints(), ", "))
@@ -117,6 +120,9 @@ func (x *explainer) ruleText(i int) string {
 		groups = append(groups, strings.Join(x.nameList(x.svc, members), " and "))
 	}
 	text := fmt.Sprintf("number %d, for %s: first %s", i+1, &r.Clients, strings.Join(groups, ", then "))
+	if r.Groups == nil {
+		return fmt.Sprintf("number %d, for %s: none of its regions announces this name", i+1, &r.Clients)
+	}
 	if r.Only {
 		return text + ", and no other region"
 	}

@@ -103,7 +103,7 @@ func memberStates(svc *zones.Service, regions []zones.Region, v *view.View) []me
 
 // startOf returns the part of its clients that a region gets by failback_after and slow_start, 0 to 1. Services that are together wait for each other.
 func startOf(svc *zones.Service, region string, v *view.View) float64 {
-	part := v.Starts.Part(region, svc.Name)
+	part := v.Starts.Part(region, svc.HealthName())
 	if svc.FailbackAfter > 0 && len(v.Starts) > 0 {
 		for _, other := range svc.Together {
 			part = min(part, v.Starts.Part(region, other.Name))
@@ -157,7 +157,7 @@ func memberStateOf(svc *zones.Service, m zones.Member, region zones.Region, r *v
 			b.overflow = r.Overflow
 		}
 		for i, e := range endpoints(m) {
-			b.endpoints[i] = r.Endpoints[health.ID(svc.Name, region.Name, e.name)].State
+			b.endpoints[i] = r.Endpoints[health.ID(svc.HealthName(), region.Name, e.name)].State
 		}
 	}
 	ordered, over := orderedState(r, order)

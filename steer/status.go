@@ -14,13 +14,15 @@ import (
 
 // A ServiceStatus is the status of one service in a snapshot.
 type ServiceStatus struct {
-	Name     string         `json:"name"`      // its domain name
-	Policy   string         `json:"policy"`    // how it chooses the region: nearest, failover, weighted, round-robin or least-load
-	TTL      uint32         `json:"ttl"`       // of its answers, in seconds
-	Check    string         `json:"check"`     // what the health checks ask at each endpoint; "" if there are none
-	FailOpen bool           `json:"fail_open"` // some or all clients have no working region, so they get answers as if all of their regions worked
-	Warnings []string       `json:"warnings"`  // problems that need an operator
-	Regions  []MemberStatus `json:"regions"`   // its regions, in the order of the configuration
+	Name      string         `json:"name"`                // its domain name
+	Announced string         `json:"announced,omitempty"` // if agents announce it: the name that metrics have for it
+	Names     []string       `json:"names,omitempty"`     // if agents announce it: all names with these regions, addresses and settings. The first one is in "name"
+	Policy    string         `json:"policy"`              // how it chooses the region: nearest, failover, weighted, round-robin or least-load
+	TTL       uint32         `json:"ttl"`                 // of its answers, in seconds
+	Check     string         `json:"check"`               // what the health checks ask at each endpoint; "" if there are none
+	FailOpen  bool           `json:"fail_open"`           // some or all clients have no working region, so they get answers as if all of their regions worked
+	Warnings  []string       `json:"warnings"`            // problems that need an operator
+	Regions   []MemberStatus `json:"regions"`             // its regions, in the order of the configuration
 }
 
 // A MemberStatus is the status of one region in a service.
@@ -47,6 +49,9 @@ func (s *Snapshot) Status(v *view.View) []ServiceStatus {
 	all, working := make([]ServiceStatus, len(s.Set.Services)), s.workingServices()
 	for i, svc := range s.Set.Services {
 		all[i] = ServiceStatus{Name: svc.Name, Policy: svc.Policy.String(), TTL: svc.TTL, Check: svc.CheckText, FailOpen: s.failsOpen(svc), Warnings: s.warnings(v, svc, working)}
+		if svc.Subtree != nil {
+			all[i].Announced, all[i].Names = svc.HealthName(), svc.Names
+		}
 		for j, m := range svc.Members {
 			b := s.members[i][j]
 			st := MemberStatus{
@@ -56,7 +61,7 @@ func (s *Snapshot) Status(v *view.View) []ServiceStatus {
 			for k, e := range endpoints(m) {
 				es := EndpointStatus{Endpoint: e.name, State: b.endpoints[k].String()}
 				if r := v.Regions[st.Region]; r != nil {
-					end := r.Endpoints[health.ID(svc.Name, st.Region, e.name)]
+					end := r.Endpoints[health.ID(svc.HealthName(), st.Region, e.name)]
 					if es.Reason = end.Reason; end.Hidden != health.Unknown {
 						es.Reason = fmt.Sprintf("%s without the freeze: %s", end.Hidden, end.HiddenReason)
 					}
@@ -114,15 +119,15 @@ func (s *Snapshot) warnings(v *view.View, svc *zones.Service, working [][]string
 			unknown, weight = append(unknown, region), weight+svc.Members[j].Weight
 		case Up:
 			if answers = true; s.hidesFailure(v, svc, j) {
-				all = append(all, fmt.Sprintf("%s: %s fails, but a freeze keeps it in the answers; to send its clients to other regions, run: nearcast unfreeze", svc.Name, region))
+				all = append(all, fmt.Sprintf("%s: %s fails, but a freeze keeps it in the answers; to send its clients to other regions, run: nearcast unfreeze", svc.Title(), region))
 			}
 		case Waiting:
 			if able, _ := s.Returnable(v, region, nil); svc.Name == svc.Group && slices.Contains(able, svc.Group) { // once for all services that are together
-				all = append(all, fmt.Sprintf("%s: %s works again, and waits. When its data is up to date, run: %s", svc.Name, region, s.returnCommand(svc, region)))
+				all = append(all, fmt.Sprintf("%s: %s works again, and waits. When its data is up to date, run: %s", svc.Title(), region, s.returnCommand(svc, region)))
 			}
 		case Kept:
 			answers = true
-			text := fmt.Sprintf("%s in %s: %s; try the service yourself. If it works, correct the health check. Otherwise repair the region. To move its clients, even if this overloads the other regions, run: nearcast pin %s down --force", svc.Name, region, s.cause(v, svc, j), region)
+			text := fmt.Sprintf("%s in %s: %s; try the service yourself. If it works, correct the health check. Otherwise repair the region. To move its clients, even if this overloads the other regions, run: nearcast pin %s down --force", svc.Title(), region, s.cause(v, svc, j), region)
 			if others := working[svc.Members[j].Region]; others != nil {
 				text += " (this also takes it out for " + listed(others) + ", where it works)"
 			}
@@ -133,21 +138,21 @@ func (s *Snapshot) warnings(v *view.View, svc *zones.Service, working [][]string
 		}
 		if r.Order != nil && orders[j] == nil && len(svc.Members) > 1 {
 			all = append(all, fmt.Sprintf("%s: %s is %s; to take it out: bring another region back, or lower min_active",
-				svc.Name, region, barred(svc, r.Order)))
+				svc.Title(), region, barred(svc, r.Order)))
 		}
 		for _, e := range endpoints(svc.Members[j]) {
-			if end := r.Endpoints[health.ID(svc.Name, region, e.name)]; end.Overruled {
+			if end := r.Endpoints[health.ID(svc.HealthName(), region, e.name)]; end.Overruled {
 				all = append(all, fmt.Sprintf("%s: %s in %s works for other regions, but its own agents find: %s; look at the network and the log of %s",
-					svc.Name, e.name, region, end.OwnFailure, strings.Join(r.Agents, ", ")))
+					svc.Title(), e.name, region, end.OwnFailure, strings.Join(r.Agents, ", ")))
 			}
 		}
 	}
 	if part := 100 * weight / totalWeight(svc); answers && part > float64(svc.Removal) {
 		all = append(all, fmt.Sprintf("%s: no agent has a result for %s (%.0f %% of the capacity); no client is sent there while other regions are up; start agents there (nearcast agent --region NAME), or look at their logs",
-			svc.Name, strings.Join(unknown, ", "), part))
+			svc.Title(), strings.Join(unknown, ", "), part))
 	}
 	if text := s.openText(svc); text != "" {
-		all = append(all, svc.Name+": "+text)
+		all = append(all, svc.Title()+": "+text)
 	}
 	return all
 }
@@ -159,7 +164,7 @@ func (s *Snapshot) stateSince(v *view.View, svc *zones.Service, region string, s
 	if r := v.Regions[region]; state == Down && r != nil {
 		var failed time.Time
 		for _, e := range endpoints(svc.Members[s.member(svc, region)]) {
-			end := r.Endpoints[health.ID(svc.Name, region, e.name)]
+			end := r.Endpoints[health.ID(svc.HealthName(), region, e.name)]
 			at := end.At
 			if at.IsZero() && end.Since > 0 { // only the agent's clock knows
 				at = time.UnixMilli(int64(end.Since))

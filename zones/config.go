@@ -62,6 +62,8 @@ type ZoneConfig struct {
 	Catalog bool `mapstructure:"-"`
 	// Services are the steered names of the zone. Optional.
 	Services []ServiceConfig `mapstructure:"-"`
+	// Announced are the parts of the zone in which agents may announce names. Optional.
+	Announced []AnnouncedConfig `mapstructure:"-"`
 }
 
 // ServiceConfig is one steered name in the configuration file.

@@ -36,6 +36,7 @@ func Load(dir string, regions []RegionConfig, zones []ZoneConfig, report Reporte
 	// Services come after the nodes of all zones, because a service's name may belong to another zone.
 	for i, d := range l.drafts {
 		l.services(i, d, zones[i].Services)
+		l.subtrees(i, d, zones[i].Announced)
 	}
 	l.checkWaits()
 	for d := range l.whole {

@@ -186,6 +186,14 @@ func (s *Set) collision(wire string, z *Zone, cname bool) (accepted string, t ui
 
 // service checks everything in a service except its name.
 func (l *loader) service(key string, c *ServiceConfig) *Service {
+	s := l.settings(key, c)
+	l.members(key, c, s)
+	l.rules(key, c, s)
+	return s
+}
+
+// settings checks the keys of a service that do not name regions.
+func (l *loader) settings(key string, c *ServiceConfig) *Service {
 	s := &Service{
 		TTL: uint32(cmp.Or(c.TTL, defaultTTL)), BandKM: defaultBandKM, Answers: cmp.Or(c.Answers, defaultAnswers), CheckText: c.CheckText,
 		Removal: cmp.Or(c.MaxAutomaticRemoval, defaultRemoval), Active: cmp.Or(c.MinActive, defaultActive),
@@ -225,16 +233,19 @@ func (l *loader) service(key string, c *ServiceConfig) *Service {
 			l.report(key+".band_km", *b, "band_km with steer nearest only")
 		}
 	}
-	l.members(key, c, s)
+	return s
+}
+
+// rules checks the rules and the last resort of a service that has its members.
+func (l *loader) rules(key string, c *ServiceConfig, s *Service) {
 	s.LastResort = l.lastResort(key+".last_resort", c.LastResort, s)
 	if n := len(c.Rules); n > maxRules {
 		l.report(key+".rules", fmt.Sprintf("%d rules", n), fmt.Sprintf("at most %d", maxRules))
-		return s
+		return
 	}
 	for i := range c.Rules {
 		s.Rules = append(s.Rules, l.rule(fmt.Sprintf("%s.rules[%d]", key, i), &c.Rules[i], c.Regions, s))
 	}
-	return s
 }
 
 // members checks the regions of a service.

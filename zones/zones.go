@@ -18,6 +18,7 @@ type Set struct {
 	Zones    []*Zone          // in the configuration's order
 	Services []*Service       // Service.Index is the position
 	Regions  []Region         // in the configuration's order
+	Subtrees []*Subtree       // where agents may announce names: see With
 	names    map[string]*Node // by name in wire format, lower case
 	labels   int              // the most labels of any name in names; deeper names are cut to it
 }
@@ -94,12 +95,16 @@ type Service struct {
 	Rules         []Rule     // the first one that matches a client decides before Policy
 	// LastResort answers if no region works, with its Addrs or its CNAME. If it is nil, all regions answer.
 	LastResort *Member
+
+	// Subtree is nil unless agents announce the service. Then Names has all of its names, sorted, and Name is the first one.
+	Subtree *Subtree
+	Names   []string
 }
 
 // A Rule names the regions that come first for some clients.
 type Rule struct {
 	Clients Clients
-	Groups  [][]uint16 // positions in Service.Members, the best group first
+	Groups  [][]uint16 // positions in Service.Members, the best group first; an announced service can have none
 	Only    bool       // these clients get no other regions
 	// LastResort answers these clients in place of Service.LastResort. It is nil unless Only is set.
 	LastResort *Member

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -31,12 +32,16 @@ addresses are free, because a running node may use them.`,
 			if err != nil {
 				return err
 			}
+			if err := from.checkNames(l); err != nil {
+				return err
+			}
 			l.summary(cmd.OutOrStdout(), from.path)
 			return nil
 		},
 	}
 	from.flags(cmd)
 	cmd.Flags().StringVar(&from.agent, "region", "", "check an agent of this region (default: a director)")
+	from.announceFlags(cmd)
 	for _, flag := range from.directorFlags(cmd) {
 		cmd.MarkFlagsMutuallyExclusive("region", flag)
 	}
@@ -49,6 +54,9 @@ func (l *loaded) summary(w io.Writer, path string) {
 		fmt.Fprintf(w, "warning: %s\n", warning)
 	}
 	fmt.Fprintf(w, "%s: good: %d zones, %d services, %d regions\n", path, len(l.Set.Zones), len(l.Set.Services), len(l.Set.Regions))
+	for _, t := range l.Set.Subtrees {
+		fmt.Fprintf(w, "announced: %d regions may announce %s and the names below it\n", len(t.Template.Members), strings.TrimSuffix(t.Under, "."))
+	}
 	if l.table != nil { // agents have none
 		for _, s := range l.table.Sources() {
 			fmt.Fprintf(w, "geography: %s, %s, %s, %d networks, %.1f %% with a position\n",

@@ -75,6 +75,9 @@ func (s source) rights(c *Config) (r rights) {
 		for _, svc := range z.Services {
 			all = append(append(all, svc.Checks...), svc.Check)
 		}
+		for _, a := range z.Announced {
+			all = append(all, a.Check)
+		}
 	}
 	for _, region := range c.Regions {
 		all = append(all, region.Backends.Check)

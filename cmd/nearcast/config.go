@@ -60,6 +60,8 @@ type Listen struct {
 	// The address for the API and the metrics, "address:port". Optional, default 127.0.0.1:8053. docs/API.md says how Prometheus on another host can
 	// reach it.
 	Admin string `mapstructure:"admin"`
+	// The address for agents that only connect outwards, "address:port" (TCP): see mesh.connect. Optional.
+	Agents string `mapstructure:"agents"`
 }
 
 // listenKeys lists the keys of Listen for DNS. Each is also a flag of directors. A new transport needs a row here.
@@ -112,6 +114,8 @@ type Zone struct {
 	zones.ZoneConfig `mapstructure:",squash"`
 	// The names whose answers depend on the client. Optional.
 	Services []Service `mapstructure:"services"`
+	// The parts of the zone in which agents may announce names, from external-dns or from a file. docs/ANNOUNCED.md explains it. Optional.
+	Announced []Announced `mapstructure:"announced"`
 	// Servers from which the director transfers the zone (AXFR, IXFR, NOTIFY), at most 8. It asks them in this order until
 	// one has a newer version.
 	//
@@ -140,6 +144,14 @@ type Service struct {
 	// How many of the checks must succeed: all, any, or a number. If the agent cannot make one of the checks, and the other checks are
 	// not enough to decide, the state of the endpoint is unknown. Optional, default all. Only with checks.
 	Need check.Need `mapstructure:"need"`
+}
+
+// Announced is a part of a zone in which agents may announce names, with its health check.
+type Announced struct {
+	zones.AnnouncedConfig `mapstructure:",squash"`
+	// The health check for the announced addresses. Agents check each address once, however many names it has. So the check does not ask for one of these names. The default for "host" is
+	// "wildcard." and the name in "under", such as wildcard.apps.geo.example.com. Optional: without a check, an address is up as long as an agent of its region sends reports.
+	Check check.Check `mapstructure:"check"`
 }
 
 // Catalog has the settings for the members of a catalog.
@@ -177,6 +189,9 @@ func (c *Config) validate(dir string, report zones.Reporter) {
 	}
 	if !isAddrPort(c.adminAddr()) {
 		report("listen.admin", c.Listen.Admin, `"address:port", such as 127.0.0.1:8053`)
+	}
+	if c.Listen.Agents != "" && !isAddrPort(c.Listen.Agents) {
+		report("listen.agents", c.Listen.Agents, `"address:port", such as 192.0.2.1:7947`)
 	}
 	if c.User != "" {
 		if _, err := user.Lookup(c.User); err != nil {

@@ -17,6 +17,9 @@ func (l *loaded) digest() (d view.Digest) {
 		if len(l.Zones[i].Services) > 0 {
 			services = append(services, z.Name, l.Zones[i].Services)
 		}
+		if len(l.Zones[i].Announced) > 0 {
+			services = append(services, z.Name, l.Zones[i].Announced)
+		}
 		zones = append(zones, z.Name, z.Fed, z.Catalog)
 		if !z.Fed && z.Content != nil {
 			zones = append(zones, z.Content.Sum())

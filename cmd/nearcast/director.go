@@ -18,8 +18,10 @@ import (
 	"github.com/nearcast/nearcast/dnsserver"
 	"github.com/nearcast/nearcast/dnsserver/admin"
 	"github.com/nearcast/nearcast/healthmesh"
+	"github.com/nearcast/nearcast/healthmesh/announce"
 	"github.com/nearcast/nearcast/healthmesh/health"
 	"github.com/nearcast/nearcast/healthmesh/view"
+	"github.com/nearcast/nearcast/internal/loglimit"
 	"github.com/nearcast/nearcast/internal/systemd"
 	"github.com/nearcast/nearcast/steer"
 )
@@ -32,6 +34,8 @@ const (
 	leaveTime = 3 * time.Second
 	// resettleTime replaces settleTime if queries already wait for this process. The last process ended a moment ago, so its saved state is good.
 	resettleTime = 200 * time.Millisecond
+	// maxListLines is how many lines about the announced names of one region the log has in a minute.
+	maxListLines = 30
 )
 
 // A director is a process that serves DNS.
@@ -45,21 +49,26 @@ type director struct {
 	hup    <-chan os.Signal   // has a signal for each requested reload; nil: none
 	kept   []*os.File         // the DNS sockets of the last process
 
-	loaded     *loaded                       // owned by run, and then by reloadLoop
-	geoUnsaved bool                          // owned by reloadLoop: the last saveGeo failed
-	started    *loaded                       // the settings that need a restart, as they were at the start
-	tokens     atomic.Pointer[[]admin.Token] // for the API; newer than those of loaded after a refused reload
-	mesh       mesh
-	keeper     *steer.Keeper
-	dns        *dnsserver.Server
-	admin      *admin.Server
-	reloads    *prometheus.CounterVec
-	refused    atomic.Pointer[string]             // why not all files on disk are in use; nil if they are
-	changed    atomic.Pointer[admin.ConfigChange] // the last reload that changed answers; nil if there was none
-	asked      chan reloadRequest
-	installs   chan install      // transferred zones
-	waits      chan health.Order // from the keeper to giveWaits
-	waitsFrom  time.Time         // from when this director gives them
+	loaded          *loaded                       // owned by run, and then by reloadLoop
+	base            *steer.Rankings               // of loaded, without announced names; the same owner
+	announced       *announced                    // in use; the same owner
+	listLogs        *loglimit.Group               // about announced names, by region; the same owner
+	geoUnsaved      bool                          // owned by reloadLoop: the last saveGeo failed
+	started         *loaded                       // the settings that need a restart, as they were at the start
+	tokens          atomic.Pointer[[]admin.Token] // for the API; newer than those of loaded after a refused reload
+	mesh            mesh
+	lists           *announce.Store
+	announcedStatus atomic.Pointer[admin.Announced] // nil if no zone allows announced names
+	keeper          *steer.Keeper
+	dns             *dnsserver.Server
+	admin           *admin.Server
+	reloads         *prometheus.CounterVec
+	refused         atomic.Pointer[string]             // why not all files on disk are in use; nil if they are
+	changed         atomic.Pointer[admin.ConfigChange] // the last reload that changed answers; nil if there was none
+	asked           chan reloadRequest
+	installs        chan install      // transferred zones
+	waits           chan health.Order // from the keeper to giveWaits
+	waitsFrom       time.Time         // from when this director gives them
 }
 
 // mesh has the methods of the mesh that a director uses.
@@ -100,11 +109,13 @@ func (d *director) run(ctx context.Context, ready func()) (err error) {
 		defer lock.Close()
 	}
 	d.limitGeoAtStart()
+	d.lists, d.listLogs = announce.Open(d.state, d.name, d.log), loglimit.NewGroup(d.log, maxListLines)
+	d.announced = d.loaded.admit(d.lists.Lists(), nil, time.Now())
 	if d.mesh, err = d.join(ctx); err != nil {
 		return err
 	}
 	d.waitsFrom = time.Now().Add(waitLeases * d.loaded.Mesh.Lease)
-	d.keeper = steer.NewKeeper(d.loaded.rankings(), d.mesh, d.log)
+	d.startKeeper()
 	d.keeper.OnChange(d.watch)
 	d.waits = make(chan health.Order, health.MaxWaits)
 	d.keeper.OnWait(d.queueWait)
@@ -143,6 +154,18 @@ func (d *director) run(ctx context.Context, ready func()) (err error) {
 	return errors.Join(err, dns.Wait())
 }
 
+// startKeeper builds the first snapshot. The mesh may have brought newer lists than those on disk.
+func (d *director) startKeeper() {
+	saved := d.announced
+	if d.announced = d.loaded.admit(d.lists.Lists(), saved, time.Now()); !d.announced.hasSamePlan(saved) {
+		d.mesh.Adopt(d.announced.plan())
+	}
+	d.base = d.loaded.rankings()
+	rankings, status := d.announced.rankings(d.base, nil)
+	d.keeper = steer.NewKeeper(rankings, d.mesh, d.log)
+	d.showAnnounced(status)
+}
+
 // leave leaves the mesh.
 func (d *director) leave() error {
 	ctx, cancel := context.WithTimeout(context.Background(), leaveTime)
@@ -158,7 +181,7 @@ func (d *director) join(ctx context.Context) (mesh, error) {
 	}
 	m, err := healthmesh.Start(healthmesh.Options{
 		Config: d.loaded.Mesh, Name: d.name, Role: "director", Dir: d.state, Log: d.log,
-		Plan: d.loaded.plan, Identity: d.loaded.self, Version: version(),
+		Agents: d.loaded.Listen.Agents, Lists: d.lists, Plan: d.announced.plan(), Identity: d.loaded.self, Version: version(),
 	})
 	if err != nil {
 		return nil, err
@@ -210,13 +233,14 @@ func (d *director) listen() (err error) {
 	departures := admin.NewDepartures()
 	d.keeper.OnDeparture(departures.Add)
 	metrics.MustRegister(
-		d.dns, d.reloads, refused, departures, admin.StateMetrics{Snapshot: d.keeper.Snapshot, View: d.mesh.View, Stats: d.mesh.Stats, Version: version()},
+		d.dns, d.reloads, refused, departures, admin.StateMetrics{Snapshot: d.keeper.Snapshot, View: d.mesh.View, Stats: d.mesh.Stats, Announced: d.announcedStatus.Load, Version: version()},
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
 	)
 	d.tokens.Store(&d.loaded.tokens)
 	d.admin, err = admin.Listen(admin.Options{
 		Addr: d.loaded.adminAddr(), Node: d.name, Tokens: func() []admin.Token { return *d.tokens.Load() },
-		Snapshot: d.keeper.Snapshot, Follow: d.keeper.Follow, Explain: d.dns.Explain, Transferred: d.dns.Transferred, Mesh: d.mesh, Metrics: metrics, Reload: d.askReload, AcceptGeo: d.acceptGeo, Refused: d.refused.Load, LastChange: d.changed.Load, Log: d.log,
+		Snapshot: d.keeper.Snapshot, Follow: d.keeper.Follow, Explain: d.dns.Explain, Transferred: d.dns.Transferred, Mesh: d.mesh, Metrics: metrics, Reload: d.askReload, AcceptGeo: d.acceptGeo, Announced: d.announcedStatus.Load, Confirm: d.confirm,
+		Refused: d.refused.Load, LastChange: d.changed.Load, Log: d.log,
 	})
 	if err == nil && d.alone {
 		err = dropCapabilities(rights{})
@@ -233,6 +257,9 @@ func nodeName(role, meshListen string) string {
 	if err != nil {
 		host = "unknown-host"
 	}
+	if meshListen == healthmesh.NoGossip {
+		return role + "@" + host
+	}
 	return role + "@" + host + ":" + portOf(meshListen)
 }
 
@@ -248,6 +275,7 @@ func portOf(addr string) string {
 type reloadRequest struct {
 	by        admin.Caller
 	acceptGeo bool       // see reload
+	onlyLists bool       // read no file, and only follow the lists of announced names
 	done      chan error // with room for the result
 }
 

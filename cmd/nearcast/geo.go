@@ -3,26 +3,24 @@ package main
 import (
 	"fmt"
 	"io"
-	"net/http"
 	"net/netip"
 	"path/filepath"
 	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/nearcast/nearcast/dnsserver/admin"
 	"github.com/nearcast/nearcast/geo"
 )
 
 func newGeo() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "geo",
-		Short:   "Find out where an address is, or accept a new database",
+		Short:   "Find out where an address is",
 		Example: `  nearcast geo lookup 128.112.0.1`,
 		Args:    cobra.NoArgs,
 		RunE:    showHelp,
 	}
-	cmd.AddCommand(newGeoLookup(), newGeoAccept(), newGeoBuild(), newGeoCentres())
+	cmd.AddCommand(newGeoLookup(), newGeoBuild(), newGeoCentres())
 	return cmd
 }
 
@@ -72,29 +70,6 @@ func newGeoLookup() *cobra.Command {
 	}
 	cmd.Flags().StringVarP(&path, "config", "c", "", "configuration file, for its databases and overrides (default: the embedded database)")
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
-	return cmd
-}
-
-func newGeoAccept() *cobra.Command {
-	c := &client{}
-	cmd := &cobra.Command{
-		Use:   "accept",
-		Short: "Use new geographic data, even if the director refused it for moving too many people to another region",
-		Long: `Make a running director use the databases and overrides on its disk, even if they send many people to another region (see geo.max_moved), or if a
-database has become much smaller. "nearcast status" says who would move. Run this for each director. It also reloads the configuration.`,
-		Example: `  nearcast geo accept -c nearcast.yaml
-  nearcast geo accept --server 192.0.2.1:8053 --token-file ann.token`,
-		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			var done admin.Reloaded
-			if err := c.call(cmd.Context(), http.MethodPost, "/api/v1/geo/accept", nil, &done); err != nil {
-				return err
-			}
-			fmt.Fprintf(cmd.OutOrStdout(), "the geographic data on the director's disk is in use, in snapshot %d\n", done.Generation)
-			return nil
-		},
-	}
-	c.flags(cmd)
 	return cmd
 }
 

@@ -70,7 +70,7 @@ func (d *director) limitGeoAtStart() {
 		return
 	}
 	if shrunk := l.table.Shrunk(table); shrunk != "" {
-		l.table, l.refusedGeo = table, fmt.Sprintf("the new geographic data is not in use, because it is probably incomplete: %s. If this is right, run: nearcast geo accept", shrunk)
+		l.table, l.refusedGeo = table, fmt.Sprintf("the new geographic data is not in use, because it is probably incomplete: %s. If this is right, run: nearcast accept geo", shrunk)
 	} else {
 		l.limitGeo(&loaded{table: table})
 	}

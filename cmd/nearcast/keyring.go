@@ -154,6 +154,8 @@ func showKeyring(cmd *cobra.Command, ring healthmesh.Keyring) {
 	switch {
 	case ring.Members == 0:
 		fmt.Fprintln(w, `this director is connected to no other node, so it does not know their keys. "nearcast status" says more`)
+	case len(ring.Behind) == 0 && len(ring.Away) > 0:
+		fmt.Fprintln(w, "all connected members have these keys, but some nodes are not connected")
 	case len(ring.Behind) == 0:
 		fmt.Fprintln(w, "all connected members have these keys")
 	default:

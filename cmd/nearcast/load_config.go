@@ -32,22 +32,29 @@ type source struct {
 	path  string
 	over  overrides // flags that take precedence over the file
 	agent string    // the region of an agent, "" for a director, which also needs geography
+
+	// An agent gets the names that it announces from one of these.
+	externalDNS string // the address for the webhook
+	namesFile   string
 }
+
+func (s source) announces() bool { return s.externalDNS != "" || s.namesFile != "" }
 
 // loaded is a valid configuration. It is immutable.
 type loaded struct {
 	Config
 	filesRead
-	Set    *zones.Set
-	table  *geo.Table          // nil for an agent
-	dns    *dnsserver.Settings // nil for an agent
-	stamp  string              // changes with the data from which the table was made
-	checks [][]check.Check     // by position in Set.Services
-	needs  []int               // by position in Set.Services: how many of checks must succeed, 0 for all
-	tokens []admin.Token       // for the API; nil for an agent
-	keyed  map[string]string   // fingerprints of the files with the keys of the mesh, by configuration key
-	plan   *view.Plan          // for the whole file
-	self   *wire.Identity
+	Set             *zones.Set
+	table           *geo.Table          // nil for an agent
+	dns             *dnsserver.Settings // nil for an agent
+	stamp           string              // changes with the data from which the table was made
+	checks          [][]check.Check     // by position in Set.Services
+	needs           []int               // by position in Set.Services: how many of checks must succeed, 0 for all
+	announcedChecks [][]check.Check     // by position in Set.Subtrees
+	tokens          []admin.Token       // for the API; nil for an agent
+	keyed           map[string]string   // fingerprints of the files with the keys of the mesh, by configuration key
+	plan            *view.Plan          // for the whole file
+	self            *wire.Identity
 
 	dir           string // paths are relative to this absolute folder
 	regionConfigs []zones.RegionConfig
@@ -111,11 +118,7 @@ func (s source) load(prev *loaded) (*loaded, error) {
 		}
 	}
 	if l.Set != nil {
-		for _, t := range l.targets() {
-			l.plan.Endpoints = append(l.plan.Endpoints, view.PlanEndpoint{
-				ID: t.ID, Service: t.Service, Region: t.Region, Address: t.Endpoint, Checked: len(t.Checks) > 0, Remote: t.Remote(), Rising: t.Rising(),
-			})
-		}
+		l.plan.Endpoints, l.plan.Announces = planEndpoints(l.targets()), len(l.Set.Subtrees) > 0
 		l.plan.FailbackAfter = map[string]time.Duration{}
 		for _, svc := range l.Set.Services {
 			if svc.FailbackAfter > 0 {
@@ -267,11 +270,18 @@ func (l *loaded) zones(c *Config, d *document) []zones.ZoneConfig {
 			l.checks, l.needs = append(l.checks, checks), append(l.needs, int(svc.Need))
 			z.ZoneConfig.Services = append(z.ZoneConfig.Services, svc.ServiceConfig)
 		}
+		for j, a := range z.Announced {
+			checks := Service{Check: a.Check}.validChecks(fmt.Sprintf("zones[%d].announced[%d]", i, j), d.report)
+			a.CheckText = describeChecks(checks, 0)
+			l.announcedChecks, z.ZoneConfig.Announced = append(l.announcedChecks, checks), append(z.ZoneConfig.Announced, a.AnnouncedConfig)
+		}
 		z.ZoneConfig.Fed, z.ZoneConfig.Catalog = len(z.Primaries) > 0, z.Catalog != nil
 		all = append(all, z.ZoneConfig)
 	}
 	return all
 }
+
+const keysForStreams = `the public keys of all directors, because agents that only connect outwards know them by these. "nearcast keygen director --out FILE" makes one`
 
 // need reports missing settings that this node needs.
 func (s source) need(l *loaded, d *document) {
@@ -285,6 +295,12 @@ func (s source) need(l *loaded, d *document) {
 		if len(l.Zones) == 0 {
 			d.report("zones", nil, "at least one zone to serve")
 		}
+		switch announces := slices.ContainsFunc(l.Zones, func(z Zone) bool { return len(z.Announced) > 0 }); {
+		case l.Mesh.Listen == healthmesh.NoGossip, reflect.ValueOf(l.Mesh).IsZero() && (announces || l.Listen.Agents != ""):
+			d.report("mesh.listen", l.Mesh.Listen, "an address for gossip, here or as --mesh. Directors need one, also if their agents only connect outwards")
+		case l.Listen.Agents != "" && len(l.Mesh.Directors) == 0:
+			d.report("mesh.directors", nil, keysForStreams)
+		}
 		return
 	}
 	if reflect.ValueOf(l.Mesh).IsZero() { // else Validate reports it
@@ -293,6 +309,15 @@ func (s source) need(l *loaded, d *document) {
 	_, ok := l.region(s.agent)
 	if keys := l.plan.KeysOf(s.agent); !d.reported(identity) && len(keys) > 0 && (l.self == nil || !slices.Contains(keys, l.self.Public())) {
 		d.report("mesh.identity", l.describeIdentity(), "a key in agent_keys of "+s.agent+". Other nodes refuse agents with other keys")
+	}
+	if l.Mesh.Listen == healthmesh.NoGossip && len(l.Mesh.Directors) == 0 {
+		d.report("mesh.directors", nil, keysForStreams)
+	}
+	if i := slices.IndexFunc(l.Regions, func(r Region) bool { return r.Name == s.agent }); ok && l.Mesh.Listen == healthmesh.NoGossip && len(l.Regions[i].AgentKeys) == 0 {
+		d.report(keyOf("regions", i)+".agent_keys", nil, `the public key of this agent, because it only connects outwards. "nearcast keygen agent --out FILE" makes one`)
+	}
+	if s.announces() && l.Set != nil && ok && len(l.domains(s.agent)) == 0 {
+		d.report("zones", nil, "a zone whose key \"announced\" allows "+s.agent+", because this agent has --external-dns or --announce")
 	}
 	if !ok {
 		var names []string
@@ -309,7 +334,7 @@ func (l *loaded) loadGeo(dir string, prev *loaded, report zones.Reporter) {
 	if l.Geo.Overrides != "" { // databases have no regions
 		sites = l.sites()
 	}
-	if l.Set != nil && l.Geo.ASN == "" && slices.ContainsFunc(l.Set.Services, func(s *zones.Service) bool {
+	if l.Set != nil && l.Geo.ASN == "" && slices.ContainsFunc(l.Set.WithTemplates(), func(s *zones.Service) bool {
 		return slices.ContainsFunc(s.Rules, func(r zones.Rule) bool { return r.Clients.ASNs != nil })
 	}) {
 		report("geo.asn", nil, "a database of AS numbers, because a rule has asns")
@@ -360,7 +385,7 @@ func (l *loaded) limitGeo(prev *loaded) {
 	}
 	l.table = prev.table
 	l.refusedGeo = fmt.Sprintf("the new geographic data is not in use, because %.1f %% of the world's people would get another region for %s. geo.max_moved allows %d %%. "+
-		"The largest moves: %s. If this is right, run: nearcast geo accept", 100*f.Moved, strings.TrimSuffix(f.Service, "."), most, strings.Join(moves, ", "))
+		"The largest moves: %s. If this is right, run: nearcast accept geo", 100*f.Moved, strings.TrimSuffix(f.Service, "."), most, strings.Join(moves, ", "))
 }
 
 // rankings returns the rankings for a director's snapshots.
@@ -400,6 +425,16 @@ func (l *loaded) targets() []check.Target {
 				})
 			}
 		}
+	}
+	return all
+}
+
+// planEndpoints returns endpoints in the form that the mesh needs.
+func planEndpoints(targets []check.Target) (all []view.PlanEndpoint) {
+	for _, t := range targets {
+		all = append(all, view.PlanEndpoint{
+			ID: t.ID, Service: cmp.Or(t.Group, t.Service), Region: t.Region, Address: t.Endpoint, Checked: len(t.Checks) > 0, Remote: t.Remote(), Rising: t.Rising(),
+		})
 	}
 	return all
 }

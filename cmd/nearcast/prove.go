@@ -82,7 +82,7 @@ The command cannot find these mistakes:
 
 func printProof(w io.Writer, p *steer.Proof, load float64) {
 	fmt.Fprintf(w, "Tried %d cases: the loss of each region, and of each pair of regions. The table shows the worst ones\n", p.Losses)
-	fmt.Fprintf(w, "Before the loss, each region uses %g %% of its capacity (--load)\n\n", load)
+	fmt.Fprintf(w, "Before the loss, each region uses %g %% of its capacity (--load). Each row assumes that its service causes all of this load.\nSo a region without clients of the service, such as a standby, starts empty\n\n", load)
 	table(w, "SERVICES\tLOST\tNO ADDRESS\tFULLEST REGION", len(p.Worst), func(i int) string {
 		worst := &p.Worst[i]
 		fullest := "none is left"

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/nearcast/nearcast/dnsserver/admin"
+	"github.com/nearcast/nearcast/healthmesh"
 	"github.com/nearcast/nearcast/internal/systemd"
 )
 
@@ -23,14 +24,26 @@ func (d *director) reloadLoop(ctx context.Context) error {
 	}
 	defer w.Close()
 	d.saveGeo()
+	pacer := newListPacer()
+	defer pacer.due.Stop()
 	for {
 		var err error
 		select {
+		case <-d.lists.Changed():
+			pacer.schedule()
+			continue
+		case <-pacer.due.C:
+			pacer.handle(func() { _ = d.serve(ctx, d.loaded, d.base) }) // it fails only if ctx ends
+			continue
 		case <-ctx.Done():
 			return nil
 		case reason := <-w.Changed():
 			err = d.reload(ctx, admin.Caller{Who: reason, From: admin.ThisHost}, false) // reload logs and counts the result
 		case q := <-d.asked:
+			if q.onlyLists {
+				q.done <- d.serve(ctx, d.loaded, d.base)
+				continue
+			}
 			err = d.reload(ctx, q.by, q.acceptGeo)
 			q.done <- err
 		case in := <-d.installs:
@@ -64,7 +77,7 @@ func (d *director) reload(ctx context.Context, by admin.Caller, acceptGeo bool) 
 		auditRefusal(d.log, by, err)
 		return err
 	}
-	warnFixed(d.loaded.fixedOfDirector(next), d.log)
+	warnFixed(d.loaded.fixedOfDirector(next), d.started.fixedOfDirector(next), d.log)
 	changed, removed := changedParts(d.loaded, next), removedNames(d.loaded.Set, next.Set)
 	if err := d.use(ctx, next); err != nil {
 		return err
@@ -79,6 +92,9 @@ func (d *director) reload(ctx context.Context, by admin.Caller, acceptGeo bool) 
 	next.logWarnings(d.log)
 	if changes := changed + removed; changes != "" {
 		d.changed.Store(&admin.ConfigChange{Time: time.Now().Round(0).UTC(), What: strings.TrimPrefix(changes, "; ")})
+	}
+	if why := d.refused.Load(); why != nil {
+		accepted += "; but: " + *why
 	}
 	level := slog.LevelInfo
 	if removed != "" {
@@ -134,10 +150,9 @@ func (l *loaded) newFolders(next *loaded) error {
 
 // use puts a configuration in use.
 func (d *director) use(ctx context.Context, next *loaded) error {
-	if err := d.keeper.Reload(ctx, next.rankings()); err != nil {
+	if err := d.serve(ctx, next, next.rankings()); err != nil {
 		return err
 	}
-	d.mesh.Adopt(next.plan)
 	d.dns.Reloaded(d.loaded.Set, next.Set)
 	prev := d.loaded
 	d.loaded = next
@@ -212,6 +227,7 @@ func (l *loaded) fixedOfDirector(next *loaded) map[string]bool {
 		fixed["listen."+k.name] = slices.Equal(*k.addresses(&l.Listen), *k.addresses(&next.Listen))
 	}
 	fixed["listen.admin"] = l.Listen.Admin == next.Listen.Admin
+	fixed["listen.agents"] = l.Listen.Agents == next.Listen.Agents
 	return fixed
 }
 
@@ -224,6 +240,7 @@ func (l *loaded) fixed(next *loaded) map[string]bool {
 		"mesh.listen":    old.Listen == mesh.Listen,
 		"mesh.advertise": old.Advertise == mesh.Advertise,
 		"mesh.join":      slices.Equal(old.Join, mesh.Join),
+		"mesh.connect":   slices.Equal(old.Connect, mesh.Connect) || old.Listen != healthmesh.NoGossip,
 		"mesh.label":     old.Label == mesh.Label,
 		"mesh.beat":      old.Beat == mesh.Beat,
 		"mesh.lease":     old.Lease == mesh.Lease,
@@ -232,10 +249,11 @@ func (l *loaded) fixed(next *loaded) map[string]bool {
 	}
 }
 
-func warnFixed(fixed map[string]bool, log *slog.Logger) {
-	for key, same := range fixed {
+// warnFixed logs the keys that need a restart. They differ from the last configuration, and from the one at the start.
+func warnFixed(asBefore, asAtStart map[string]bool, log *slog.Logger) {
+	for key, same := range asBefore {
 		switch {
-		case same:
+		case same, asAtStart[key]:
 		case key == keyFile:
 			log.Info(`the file with the gossip keys changed. After "nearcast keyring", this is right. Otherwise restart this node to use the new keys`)
 		default:

@@ -15,7 +15,7 @@ func newReload() *cobra.Command {
 		Use:   "reload",
 		Short: "Make a director read its files now, and show the result",
 		Long: `Make one director read its files now. If they have errors, the command prints them and fails, and the director keeps its old configuration.
-You need this command only to see the result: all nodes reload by themselves when a file changes.`,
+The command also fails if a change needs a restart. You need this command only to see the result: all nodes reload by themselves when a file changes.`,
 		Example: `  nearcast reload -c nearcast.yaml
   nearcast reload --server 192.0.2.1:8053 --token-file ann.token`,
 		Args: cobra.NoArgs,
@@ -23,6 +23,9 @@ You need this command only to see the result: all nodes reload by themselves whe
 			var done admin.Reloaded
 			if err := c.call(cmd.Context(), http.MethodPost, "/api/v1/reload", nil, &done); err != nil {
 				return err
+			}
+			if done.NotInUse != "" {
+				return fmt.Errorf("the director uses only a part of the configuration on its disk: %s", done.NotInUse)
 			}
 			fmt.Fprintf(cmd.OutOrStdout(), "the configuration on the director's disk is in use, in snapshot %d\n", done.Generation)
 			return nil

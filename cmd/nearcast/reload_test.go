@@ -96,7 +96,7 @@ func TestGeographyThatMovesManyPeople(t *testing.T) {
 	write("o.csv", "0.0.0.0/0,us-east\n::/0,us-east\n")
 	second := load(first, false)
 	if want := regexp.MustCompile(`^the new geographic data is not in use, because [5-9][0-9]\.[0-9] % of the world's people would get another region for www\.geo\.example\.com\. ` +
-		`geo\.max_moved allows 20 %\. The largest moves: [0-9.]+ % in (IN|CN) from eu-west to us-east, .*run: nearcast geo accept$`); !want.MatchString(second.refusedGeo) {
+		`geo\.max_moved allows 20 %\. The largest moves: [0-9.]+ % in (IN|CN) from eu-west to us-east, .*run: nearcast accept geo$`); !want.MatchString(second.refusedGeo) {
 		t.Errorf("%q does not match %s", second.refusedGeo, want)
 	}
 	if second.plan.Digest != first.plan.Digest {

@@ -50,7 +50,7 @@ type overrides struct {
 // flags adds the flags that all nodes have.
 func (s *source) flags(cmd *cobra.Command) {
 	cmd.Flags().StringVarP(&s.path, "config", "c", "nearcast.yaml", "configuration file")
-	cmd.Flags().StringVar(&s.over.mesh, "mesh", "", "address for gossip, instead of mesh.listen")
+	cmd.Flags().StringVar(&s.over.mesh, "mesh", "", `address for gossip, instead of mesh.listen. "none" for an agent that only connects outwards, to mesh.connect`)
 	cmd.Flags().StringVar(&s.over.state, "state", "", "folder for the state, instead of the one in the configuration file")
 	cmd.Flags().StringVar(&s.over.name, "name", "", "name in the mesh (default: role, host and gossip port)")
 }
@@ -58,7 +58,8 @@ func (s *source) flags(cmd *cobra.Command) {
 // directorFlags adds the flags that only directors have, and returns their names.
 func (s *source) directorFlags(cmd *cobra.Command) []string {
 	cmd.Flags().StringVar(&s.over.listen.Admin, "admin", "", "address for the API and metrics, instead of listen.admin")
-	names := []string{"admin"}
+	cmd.Flags().StringVar(&s.over.listen.Agents, "agents", "", "address for agents that only connect outwards, instead of listen.agents")
+	names := []string{"admin", "agents"}
 	for _, k := range listenKeys {
 		cmd.Flags().StringSliceVar(k.addresses(&s.over.listen), k.name, nil, k.help+", instead of listen."+k.name)
 		names = append(names, k.name)
@@ -79,6 +80,7 @@ func (o *overrides) apply(c *Config) {
 		}
 	}
 	set(&c.Listen.Admin, o.listen.Admin)
+	set(&c.Listen.Agents, o.listen.Agents)
 	set(&c.Mesh.Listen, o.mesh)
 	set(&c.State, o.state)
 }

@@ -32,6 +32,7 @@ still have answers with a drained region. The snapshot has a number, which grows
 last sent the zone, or said that the copy is the newest version.
 
 CONFIG is a hash of a node's configuration and gossip key. Its first number must be the same on all nodes. Only directors have a second number. It must be the same on all directors.
+WAY shows how a node reaches this director. An agent with "--mesh none" has a TLS stream, and is listed only at the directors that it is connected to.
 
 STATE of a region can be:
 
@@ -96,8 +97,13 @@ func printStatus(w io.Writer, s *admin.Status) {
 		return fmt.Sprintf("%s\t%s\t%s\t%s\t%s\t%s\t%s", r.Name, r.State, capacity, load, age, source, cause)
 	})
 	printOrders(w, s)
-	for _, svc := range s.Services {
-		fmt.Fprintf(w, "\nservice %s: %s, ttl %d", svc.Name, svc.Policy, svc.TTL)
+	shown := shownServices(s.Services)
+	for _, svc := range shown {
+		if svc.Announced == "" {
+			fmt.Fprintf(w, "\nservice %s: %s, ttl %d", svc.Name, svc.Policy, svc.TTL)
+		} else {
+			fmt.Fprintf(w, "\nannounced %s: %s, ttl %d", admin.SomeNames(svc.Names), svc.Policy, svc.TTL)
+		}
 		if svc.Check != "" {
 			fmt.Fprintf(w, ", check: %s", svc.Check)
 		}
@@ -119,6 +125,10 @@ func printStatus(w io.Writer, s *admin.Status) {
 			return fmt.Sprintf("  %s\t%s\t%g\t%s\t%s", r.Region, r.State, r.Weight, accepts, strings.Join(ends, ", "))
 		})
 	}
+	if more := len(s.Services) - len(shown); more > 0 {
+		fmt.Fprintf(w, "\n%d more groups of announced names; status --json lists all\n", more)
+	}
+	printLists(w, s)
 	printTransferred(w, s)
 	printMembers(w, s)
 	fmt.Fprintln(w)
@@ -126,6 +136,40 @@ func printStatus(w io.Writer, s *admin.Status) {
 		g := s.Geo[i]
 		return fmt.Sprintf("%s\t%s\t%s\t%d\t%.1f %%", g.Name, g.Type, g.Built.Format(time.DateOnly), g.Networks, 100*g.Located)
 	})
+}
+
+const maxAnnouncedShown = 10 // groups of announced names with the same addresses
+
+// shownServices returns all configured services, and some announced ones. Those with a region that is not up come first, and then those with the most names.
+func shownServices(all []steer.ServiceStatus) []steer.ServiceStatus {
+	first := slices.IndexFunc(all, func(s steer.ServiceStatus) bool { return s.Announced != "" })
+	if first < 0 {
+		return all
+	}
+	allUp := func(s steer.ServiceStatus) int {
+		if slices.ContainsFunc(s.Regions, func(r steer.MemberStatus) bool { return r.State != steer.Up.String() }) {
+			return 0
+		}
+		return 1
+	}
+	all = slices.Clone(all)
+	slices.SortStableFunc(all[first:], func(a, b steer.ServiceStatus) int { return cmp.Or(allUp(a)-allUp(b), len(b.Names)-len(a.Names)) })
+	return all[:min(len(all), first+maxAnnouncedShown)]
+}
+
+// printLists prints the version of each region's announced names. If no zone allows such names, it prints nothing.
+func printLists(w io.Writer, s *admin.Status) {
+	switch {
+	case s.Announced == nil:
+	case len(s.Announced.Lists) == 0:
+		fmt.Fprintln(w, "\nno region has announced names yet. Agents do this with --external-dns or --announce")
+	default:
+		fmt.Fprintln(w)
+		table(w, "LIST OF\tNAMES\tVERSION\tWRITTEN", len(s.Announced.Lists), func(i int) string {
+			l := s.Announced.Lists[i]
+			return fmt.Sprintf("%s\t%d\t%d\t%s ago by %s", l.Region, l.Names, l.Version, countdown(s.Time.Sub(l.Time)), l.By)
+		})
+	}
 }
 
 // agentsOf names the agents of a region. With many of them, or with long names, it would push the next column out of sight.
@@ -189,9 +233,9 @@ func printMembers(w io.Writer, s *admin.Status) {
 		}
 	}
 	fmt.Fprintln(w)
-	table(w, "MEMBER\tROLE\tREGION\tADDRESS\tVERSION\tCONFIG", len(shown), func(i int) string {
+	table(w, "MEMBER\tROLE\tREGION\tADDRESS\tVERSION\tCONFIG\tWAY", len(shown), func(i int) string {
 		m := shown[i]
-		return fmt.Sprintf("%s\t%s\t%s\t%s\t%s\t%s", m.Name, m.Role, m.Region, m.Addr, m.Version, m.Config)
+		return fmt.Sprintf("%s\t%s\t%s\t%s\t%s\t%s\t%s", m.Name, m.Role, m.Region, m.Addr, m.Version, m.Config, m.Way)
 	})
 	if more := len(s.Members) - len(shown); more > 0 {
 		fmt.Fprintf(w, "%d more members; status --json lists all\n", more)

@@ -15,6 +15,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/nearcast/nearcast/geo"
+	"github.com/nearcast/nearcast/healthmesh"
 	"github.com/nearcast/nearcast/internal/file"
 	"github.com/nearcast/nearcast/steer"
 	"github.com/nearcast/nearcast/zones"
@@ -61,6 +62,7 @@ func (l *loaded) warnOfKeys(d *document) {
 // warnOfMesh warns if this node probably gets no reports.
 func (l *loaded) warnOfMesh(d *document) {
 	switch m := &l.Mesh; {
+	case m.Listen == healthmesh.NoGossip:
 	case m.Listen == "":
 		if slices.ContainsFunc(l.Set.Services, func(s *zones.Service) bool { return s.CheckText != "" }) {
 			d.warn("mesh", "mesh.listen is missing. So this director gets no results of health checks, and cannot remove regions that fail")
@@ -140,6 +142,9 @@ func (l *loaded) warnOfServices(d *document) {
 			l.warnOfShares(d, key, l.Set.Services[n])
 			n++
 		}
+		if len(z.Announced) > 0 && !reflect.ValueOf(z.Transfer).IsZero() {
+			d.warn(keyOf("zones", i)+".announced", "transfers of this zone do not have the announced names. If resolvers ask the secondaries, put these names into a zone that only directors serve")
+		}
 	}
 	l.warnOfLoad(d)
 }
@@ -185,7 +190,7 @@ func (l *loaded) warnOfShares(d *document, key string, svc *zones.Service) {
 
 // warnOfLoad warns of regions that report no load, if any service has checks and several regions.
 func (l *loaded) warnOfLoad(d *document) {
-	if !slices.ContainsFunc(l.Set.Services, func(s *zones.Service) bool { return s.CheckText != "" && len(s.Members) > 1 }) {
+	if !slices.ContainsFunc(l.Set.WithTemplates(), func(s *zones.Service) bool { return s.CheckText != "" && len(s.Members) > 1 }) {
 		return
 	}
 	var without []string

@@ -141,14 +141,25 @@ groups:
           description: "Users of the service get another region, which may be farther away. Run 'nearcast status' to see the cause. Often, it is a new version of the service."
           runbook_url: https://github.com/nearcast/nearcast/blob/main/docs/OPERATING.md#nearcastserviceout
 
+      - alert: NearcastOneDirectorLeft
+        expr: |
+          up{job=~"nearcast.*"} == 0
+          and on (job) sum by (job) (up{job=~"nearcast.*"}) == 1
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} does not answer Prometheus, and only one director is left"
+          description: "Users are served, but no name works if the last director fails, too. See if nearcast runs on this machine, and start it again."
+          runbook_url: https://github.com/nearcast/nearcast/blob/main/docs/OPERATING.md#nearcastonedirectorleft
+
       - alert: NearcastDirectorDown
         expr: |
           up{job=~"nearcast.*"} == 0
-          and on (job) up{job=~"nearcast.*"} == 1
+          and on (job) sum by (job) (up{job=~"nearcast.*"}) > 1
         for: 3m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} does not answer Prometheus, but another director does"
+          summary: "{{ $labels.instance }} does not answer Prometheus, but other directors do"
           description: "Users are served, because resolvers ask another director. See if nearcast runs on this machine, and start it again."
           runbook_url: https://github.com/nearcast/nearcast/blob/main/docs/OPERATING.md#nearcastdirectordown
 
@@ -197,6 +208,24 @@ groups:
           summary: "Nodes of {{ $labels.job }} have different configurations"
           description: "Users can get different answers from different directors. Run 'nearcast status' to see which nodes differ, and copy the right files to them."
           runbook_url: https://github.com/nearcast/nearcast/blob/main/docs/OPERATING.md#nearcastconfigurationsdiffer
+
+      - alert: NearcastRemovalWaits
+        expr: max by (job, region) (nearcast_announced_names{state="unconfirmed"}) > 0
+        for: 20s
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.region }} removed {{ $value }} names at once, and nearcast still serves them"
+          description: "Users still get the old addresses. Run 'nearcast accept' to see the names. If they are needed, repair external-dns or the file of the agent."
+          runbook_url: https://github.com/nearcast/nearcast/blob/main/docs/OPERATING.md#nearcastremovalwaits
+
+      - alert: NearcastNamesOrphaned
+        expr: max by (job, region) (nearcast_announced_names{state="orphaned"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} names will disappear within a day, because {{ $labels.region }} no longer announces them"
+          description: "Users still get the last addresses. Run 'nearcast accept' to see the names. If they are needed, announce them again today."
+          runbook_url: https://github.com/nearcast/nearcast/blob/main/docs/OPERATING.md#nearcastnamesorphaned
 
       - alert: NearcastFrozen
         expr: max by (job) (nearcast_frozen) == 1

@@ -3,6 +3,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	_ "embed"
 	"encoding/json"
@@ -61,10 +62,12 @@ type Options struct {
 	Transferred func() []dnsserver.TransferredZone
 	Mesh        Mesh
 	Metrics     *prometheus.Registry
-	Reload      func(context.Context, Caller) error // logs its result, see Audit
-	AcceptGeo   func(context.Context, Caller) error // the same, and takes any valid geographic data
-	Refused     func() *string                      // why not all files on disk are in use; nil if they are
-	LastChange  func() *ConfigChange                // see Status
+	Reload      func(context.Context, Caller) error                            // logs its result, see Audit
+	AcceptGeo   func(context.Context, Caller) error                            // the same, and takes any valid geographic data
+	Announced   func() *Announced                                              // nil: no zone allows announced names
+	Confirm     func(ctx context.Context, names []string, region string) error // see announce.Store; it returns when the answers follow
+	Refused     func() *string                                                 // why not all files on disk are in use; nil if they are
+	LastChange  func() *ConfigChange                                           // see Status
 	Log         *slog.Logger
 }
 
@@ -148,7 +151,8 @@ func (s *Server) routes() []route {
 		{"POST /api/v1/orders", Operate, http.HandlerFunc(s.order)},
 		{"POST /api/v1/keyring", Operate, http.HandlerFunc(s.changeKeyring)},
 		{"POST /api/v1/reload", Operate, http.HandlerFunc(s.reload)},
-		{"POST /api/v1/geo/accept", Operate, http.HandlerFunc(s.acceptGeo)},
+		{"POST /api/v1/accept/removal", Operate, http.HandlerFunc(s.acceptRemoval)},
+		{"POST /api/v1/accept/geo", Operate, http.HandlerFunc(s.acceptGeo)},
 	}
 }
 
@@ -192,11 +196,11 @@ func (s *Server) ready(w http.ResponseWriter, r *http.Request) {
 
 func (s *Server) status(w http.ResponseWriter, _ *http.Request) {
 	st := makeStatus(s.o.Node, s.o.Snapshot(), s.o.Mesh.View(), s.o.Transferred(), time.Now())
-	if s.o.Refused != nil {
-		if why := s.o.Refused(); why != nil {
-			st.Warnings = append(st.Warnings, *why)
-		}
+	if why := s.notInUse(); why != "" {
+		st.Warnings = append(st.Warnings, why)
 	}
+	st.Announced = s.announced()
+	st.Warnings = append(st.Warnings, st.Announced.warnings()...)
 	if s.o.LastChange != nil {
 		st.LastChange = s.o.LastChange()
 	}
@@ -251,12 +255,21 @@ func (s *Server) reloadBy(reload func(context.Context, Caller) error, w http.Res
 		fail(w, http.StatusConflict, err)
 		return
 	}
-	reply(w, http.StatusOK, Reloaded{s.o.Snapshot().Generation})
+	reply(w, http.StatusOK, Reloaded{s.o.Snapshot().Generation, s.notInUse()})
+}
+
+// notInUse says why not all files on disk are in use, "" if they are.
+func (s *Server) notInUse() string {
+	if s.o.Refused == nil {
+		return ""
+	}
+	return *cmp.Or(s.o.Refused(), new(""))
 }
 
 // Reloaded is the reply to a reload.
 type Reloaded struct {
 	Generation uint64 `json:"generation"` // number of the snapshot in use
+	NotInUse   string `json:"not_in_use"` // which parts of the files are not in use yet, and what to do; "" if all are in use
 }
 
 func reply(w http.ResponseWriter, code int, v any) {

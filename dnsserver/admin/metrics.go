@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"runtime"
 	"time"
 
@@ -15,10 +16,11 @@ import (
 // StateMetrics exports a director's state: snapshot and view, evidence and members. It reads them at each scrape and stores
 // nothing.
 type StateMetrics struct {
-	Snapshot func() *steer.Snapshot
-	View     func() *view.View
-	Stats    func() healthmesh.Stats
-	Version  string // of this program
+	Snapshot  func() *steer.Snapshot
+	View      func() *view.View
+	Stats     func() healthmesh.Stats
+	Announced func() *Announced // can be nil, and can return nil
+	Version   string            // of this program
 }
 
 var (
@@ -44,6 +46,8 @@ var (
 	descMember     = prometheus.NewDesc("nearcast_service_region_state", "1 for the state that the region is in for the service.", []string{"service", "region", "state"}, nil)
 	descEndpoints  = prometheus.NewDesc("nearcast_service_endpoints", "Endpoints of the service in the region, by state.", []string{"service", "region", "state"}, nil)
 	descGone       = prometheus.NewDesc("nearcast_mesh_lost_members", "Nodes that disappeared within the last day, without leaving the mesh. Directors have no region.", []string{"role", "region"}, nil)
+	descNames      = prometheus.NewDesc("nearcast_announced_names", "Announced names that are served for the region. The states unconfirmed and orphaned count those of them that it has removed.", []string{"region", "state"}, nil)
+	descVersion    = prometheus.NewDesc("nearcast_announced_version", "Version of the region's list of announced names.", []string{"region"}, nil)
 	descBuild      = prometheus.NewDesc("nearcast_build_info", "1, with the version of this program.", []string{"version", "goversion"}, nil)
 	descFailOpen   = prometheus.NewDesc("nearcast_service_fail_open", "1 while some or all clients of the service have no working region, and get answers as if all of their regions were up.", []string{"service"}, nil)
 )
@@ -52,7 +56,7 @@ var (
 func (m StateMetrics) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		descGeneration, descView, descIsolated, descMembers, descAge, descRegion, descCapacity, descLoad, descLive, descStale, descFlips, descUnused, descQueued, descFailOpen, descDiffers, descMember, descEndpoints, descGone, descBuild,
-		descDrained, descShed, descOverflow, descFrozen, descGuard,
+		descDrained, descShed, descOverflow, descFrozen, descGuard, descNames, descVersion,
 	} {
 		ch <- d
 	}
@@ -135,21 +139,71 @@ func (m StateMetrics) Collect(ch chan<- prometheus.Metric) {
 		gauge(descGone, float64(n), of[:]...)
 	}
 	gauge(descBuild, 1, m.Version, runtime.Version())
-	for _, svc := range s.Status(v) {
-		gauge(descFailOpen, truth(svc.FailOpen), svc.Name)
-		for _, m := range svc.Regions {
-			for _, state := range steer.RegionStates {
-				gauge(descMember, truth(m.State == state.String()), svc.Name, m.Region, state.String())
+	collectServices(s.Status(v), gauge)
+	if m.Announced != nil {
+		m.Announced().collect(gauge)
+	}
+}
+
+type gaugeFunc = func(d *prometheus.Desc, x float64, labels ...string)
+
+// collectServices exports the state of each service in each region. All announced names of a subtree count as one service, since they can be thousands. This service has
+// each state that one of its names has.
+func collectServices(services []steer.ServiceStatus, gauge gaugeFunc) {
+	type key struct{ service, region string }
+	type member struct {
+		states    map[string]bool
+		endpoints map[string]string // the state of each
+		held      bool
+	}
+	failOpen, members := map[string]bool{}, map[key]*member{}
+	for _, svc := range services {
+		name := cmp.Or(svc.Announced, svc.Name)
+		failOpen[name] = failOpen[name] || svc.FailOpen
+		for _, r := range svc.Regions {
+			m := members[key{name, r.Region}]
+			if m == nil {
+				m = &member{states: map[string]bool{}, endpoints: map[string]string{}}
+				members[key{name, r.Region}] = m
 			}
-			endpoints := map[string]int{"up": 0, "down": 0}
-			for _, e := range m.Endpoints {
-				endpoints[e.State]++
+			m.states[r.State], m.held = true, m.held || r.State == steer.Kept.String() || r.Hidden
+			for _, e := range r.Endpoints {
+				m.endpoints[e.Endpoint] = e.State
 			}
-			for state, n := range endpoints {
-				gauge(descEndpoints, float64(n), svc.Name, m.Region, state)
-			}
-			gauge(descGuard, truth(m.State == steer.Kept.String() || m.Hidden), svc.Name, m.Region)
 		}
+	}
+	for name, open := range failOpen {
+		gauge(descFailOpen, truth(open), name)
+	}
+	for k, m := range members {
+		for _, state := range steer.RegionStates {
+			gauge(descMember, truth(m.states[state.String()]), k.service, k.region, state.String())
+		}
+		endpoints := map[string]int{"up": 0, "down": 0}
+		for _, state := range m.endpoints {
+			endpoints[state]++
+		}
+		for state, n := range endpoints {
+			gauge(descEndpoints, float64(n), k.service, k.region, state)
+		}
+		gauge(descGuard, truth(m.held), k.service, k.region)
+	}
+}
+
+// collect exports the lists. a can be nil.
+func (a *Announced) collect(gauge gaugeFunc) {
+	if a == nil {
+		return
+	}
+	orphans := map[string]int{}
+	for _, o := range a.Orphans {
+		orphans[o.Region]++
+	}
+	for _, l := range a.Lists {
+		gauge(descVersion, float64(l.Version), l.Region)
+		gauge(descNames, float64(l.Names), l.Region, "served")
+		gauge(descNames, float64(len(l.Unconfirmed)), l.Region, "unconfirmed")
+		gauge(descNames, float64(orphans[l.Region]), l.Region, "orphaned")
 	}
 }
 

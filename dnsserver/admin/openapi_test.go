@@ -25,6 +25,7 @@ import (
 
 	"github.com/nearcast/nearcast/dnsserver"
 	"github.com/nearcast/nearcast/healthmesh"
+	"github.com/nearcast/nearcast/healthmesh/announce"
 	"github.com/nearcast/nearcast/healthmesh/health"
 	"github.com/nearcast/nearcast/healthmesh/view"
 	"github.com/nearcast/nearcast/internal/testhelp"
@@ -56,18 +57,19 @@ var operations = map[string]operation{
 		{"client", "The address that sends the query, or a client subnet.", "193.0.6.139", true},
 		{"type", "The record type. Default: A.", "AAAA", false},
 	}},
-	"GET /api/v1/keyring":     {summary: "The fingerprints of the gossip keys.", reply: healthmesh.Keyring{}},
-	"POST /api/v1/orders":     {summary: "Gives an order, or takes one back. The reply comes when the order is in force.", request: OrderRequest{}, reply: Order{}},
-	"POST /api/v1/keyring":    {summary: "Changes the gossip keys of all nodes, in the steps of \"nearcast keyring\".", request: healthmesh.KeyChange{}, reply: healthmesh.Keyring{}},
-	"POST /api/v1/reload":     {summary: "Reads the configuration again. If it has an error, the old one stays in use.", reply: Reloaded{}},
-	"POST /api/v1/geo/accept": {summary: "Reads the configuration again, and uses new geographic data even if it sends many people to another region.", reply: Reloaded{}},
+	"GET /api/v1/keyring":         {summary: "The fingerprints of the gossip keys.", reply: healthmesh.Keyring{}},
+	"POST /api/v1/orders":         {summary: "Gives an order, or takes one back. The reply comes when the order is in force.", request: OrderRequest{}, reply: Order{}},
+	"POST /api/v1/keyring":        {summary: "Changes the gossip keys of all nodes, in the steps of \"nearcast keyring\".", request: healthmesh.KeyChange{}, reply: healthmesh.Keyring{}},
+	"POST /api/v1/reload":         {summary: "Reads the configuration again. If it has an error, the old one stays in use.", reply: Reloaded{}},
+	"POST /api/v1/accept/removal": {summary: "Confirms that announced names may go. Their regions have removed them, but they are still served.", request: Removal{}, reply: Removal{}},
+	"POST /api/v1/accept/geo":     {summary: "Reads the configuration again, and uses new geographic data even if it sends many people to another region.", reply: Reloaded{}},
 }
 
 // openapi.json describes each route, and each field of requests and replies, with the comments of the code.
 func TestOpenAPI(t *testing.T) {
 	s, _ := newServer(t, "")
 	s.ln.Close()
-	comments := testhelp.FieldComments(t, ".", "..", "../../geo", "../../steer", "../../zones", "../../healthmesh", "../../healthmesh/view", "../../healthmesh/health")
+	comments := testhelp.FieldComments(t, ".", "..", "../../geo", "../../steer", "../../zones", "../../healthmesh", "../../healthmesh/announce", "../../healthmesh/view", "../../healthmesh/health")
 	d := describer{t, comments, map[string]any{}, map[string]reflect.Type{}}
 	paths := map[string]map[string]any{}
 	for _, r := range s.routes() {
@@ -371,6 +373,10 @@ func TestExamplesOfThePage(t *testing.T) {
 	s, _ := newServer(t, "0123456789abcdef")
 	s.o.Reload = func(context.Context, Caller) error { return nil }
 	s.o.AcceptGeo = s.o.Reload
+	s.o.Announced = func() *Announced {
+		return &Announced{Orphans: []announce.Orphan{{Name: "shop.apps.geo.example.com", Region: "eu-west"}}}
+	}
+	s.o.Confirm = func(context.Context, []string, string) error { return nil }
 	var mu sync.Mutex
 	missing := maps.Clone(operations)
 	next := s.http.Handler

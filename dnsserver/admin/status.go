@@ -25,7 +25,8 @@ type Status struct {
 	Freeze      *Order                      `json:"freeze"`      // the freeze in force: then health checks change no state
 	Regions     []Region                    `json:"regions"`     // all regions of the configuration
 	Leftover    []Order                     `json:"leftover"`    // orders in force for regions that are not configured any more
-	Services    []steer.ServiceStatus       `json:"services"`    // all services of the configuration
+	Services    []steer.ServiceStatus       `json:"services"`    // all services of the configuration, and then the announced ones
+	Announced   *Announced                  `json:"announced"`   // what regions announce; null if no zone allows it
 	Transferred []dnsserver.TransferredZone `json:"transferred"` // all zones that have primaries
 	Members     []view.Member               `json:"members"`     // the nodes of the mesh
 	Gone        []view.Gone                 `json:"gone"`        // nodes that left or were lost within the last day
@@ -125,9 +126,7 @@ func makeStatus(node string, s *steer.Snapshot, v *view.View, transferred []dnss
 	if v.Freeze != nil {
 		st.Warnings = append(st.Warnings, "health checks change no state: "+v.Freeze.String())
 	}
-	for _, svc := range st.Services {
-		st.Warnings = append(st.Warnings, svc.Warnings...)
-	}
+	st.Warnings = append(st.Warnings, serviceWarnings(st.Services)...)
 	for _, src := range st.Geo {
 		if now.Sub(src.Built) > geoMaxAge {
 			st.Warnings = append(st.Warnings, "the geographic database "+src.Name+" is of "+src.Built.Format(time.DateOnly)+", more than a year old")

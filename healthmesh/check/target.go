@@ -14,6 +14,7 @@ type Target struct {
 	ID       health.EndpointID
 	Name     string  // for logs: "www.geo.example.com. 127.0.1.1"
 	Service  string  // absolute name
+	Group    string  // of an announced endpoint: the name under which the mesh knows all of its services; otherwise ""
 	Region   string  // that the endpoint is in
 	Endpoint string  // address or host name
 	Checks   []Check // with their defaults filled in; without any, the target is not checked, and reported only where its region's backends are watched

@@ -19,6 +19,7 @@ type Plan struct {
 	Witnesses int              // how many other regions check each endpoint; 0: none
 	Digest    Digest           // of the configuration
 	GossipKey string           // fingerprint of the first key in the key file; "": there is none
+	Announces bool             // a zone allows agents to announce names
 	// FailbackAfter is how long a region that returned gets no clients of a service yet. Only for services with such a time.
 	FailbackAfter map[string]time.Duration
 

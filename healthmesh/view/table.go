@@ -2,6 +2,7 @@ package view
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"time"
 
@@ -176,6 +177,9 @@ func (t *Table) Agent(key AgentKey) KnownAgent {
 	}
 	return KnownAgent{AgentKey: key, Signer: a.Signer, Number: a.Number, At: a.At}
 }
+
+// AgentKeys lists all agents in the table, in no order.
+func (t *Table) AgentKeys() []AgentKey { return slices.Collect(maps.Keys(t.agents)) }
 
 // HasAgent says whether the table has a report since then, of an agent that has not left.
 func (t *Table) HasAgent(key AgentKey, since time.Time) bool {

@@ -91,7 +91,8 @@ type Member struct {
 	Name   string `json:"name"`           // name of the node
 	Role   string `json:"role"`           // director or agent
 	Region string `json:"region"`         // of an agent
-	Addr   string `json:"addr"`           // for gossip
+	Addr   string `json:"addr"`           // for gossip. For an agent with a TLS stream: the address that it connects from
+	Way    string `json:"way"`            // how it reaches this director: "gossip" or "TLS stream"
 	Keys   string `json:"keys,omitempty"` // names the gossip keys that it has
 
 	Version string     `json:"version"` // of its program
@@ -99,6 +100,12 @@ type Member struct {
 	Digest  Digest     `json:"-"`       // of its configuration
 	Signer  wire.KeyID `json:"-"`       // names its own key; zero if it has none
 }
+
+// The values of Member.Way.
+const (
+	ByGossip = "gossip"
+	ByStream = "TLS stream"
+)
 
 // SharedKeys returns the members that have the same private key, a list for each such key. The names of agents have their region before them.
 func (v *View) SharedKeys() (shared [][]string) {

@@ -2,6 +2,7 @@ package wire
 
 import (
 	"bytes"
+	"crypto"
 	"crypto/ed25519"
 	"crypto/rand"
 	"crypto/sha256"
@@ -32,7 +33,8 @@ type KeyID [keyIDBytes]byte
 
 const keyIDBytes = 4
 
-func (k PublicKey) id() KeyID {
+// ID returns the id of the key.
+func (k PublicKey) ID() KeyID {
 	sum := sha256.Sum256(k[:])
 	return KeyID(sum[:keyIDBytes])
 }
@@ -62,7 +64,7 @@ func (i *Identity) Private() string { return base64.StdEncoding.EncodeToString(i
 func identityOf(seed []byte) *Identity {
 	i := &Identity{private: ed25519.NewKeyFromSeed(seed)}
 	i.public = PublicKey(i.private.Public().(ed25519.PublicKey))
-	i.id = i.public.id()
+	i.id = i.public.ID()
 	return i
 }
 
@@ -102,6 +104,9 @@ func (i *Identity) KeyID() KeyID {
 // Public is the key that others know the identity by.
 func (i *Identity) Public() PublicKey { return i.public }
 
+// Signer returns the private key, for TLS.
+func (i *Identity) Signer() crypto.Signer { return i.private }
+
 // The contexts of signatures: one made for a use means nothing in another.
 const (
 	ContextReport  = "nearcast report 2\x00"
@@ -112,6 +117,7 @@ const (
 
 	ContextNumbers = "nearcast numbers 1\x00"
 	ContextDemand  = "nearcast demand 1\x00"
+	ContextLists   = "nearcast lists 1\x00"
 )
 
 // Sign appends the id of the key and the signature of message in a context to it; without an identity, nothing.
@@ -147,7 +153,7 @@ func (all Keys) Verify(context string, message, signature []byte) bool {
 func KeysOf(list []PublicKey) Keys {
 	all := make(Keys, len(list))
 	for _, k := range list {
-		all[k.id()] = k
+		all[k.ID()] = k
 	}
 	return all
 }

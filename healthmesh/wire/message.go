@@ -19,6 +19,8 @@ import (
 //	KindOrder   signed orders
 //	KindKeyring the mesh's keys, encrypted for the node that gets them: length (2 bytes), JSON, signature
 //	KindDemand  the clients of a region, from a director to the region's agents: see EncodeDemand
+//	KindSummary a hash of the versions of all announced lists: see Summary
+//	KindLists   announced lists; it is longer than a packet, and travels over a stream: see Exchange
 //
 // The age is the time since the report came to, or was made by, the node that sends it. It is outside of the report,
 // which is passed on as its agent encoded it. A report that waited, in a queue or in a table, is as old as it is.
@@ -27,6 +29,8 @@ const (
 	KindOrder   = 2
 	KindKeyring = 3
 	KindDemand  = 6 // earlier builds sent 4 and 5, with other fields
+	KindSummary = 7
+	KindLists   = 8
 )
 
 // stateVersion is the first byte of what push/pull carries:

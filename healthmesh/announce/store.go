@@ -1,0 +1,236 @@
+package announce
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/google/renameio/v2"
+
+	"github.com/nearcast/nearcast/internal/file"
+)
+
+const (
+	listSuffix = ".list"
+	savePause  = 200 * time.Millisecond // between two writes of the disk, so that a source that changes all the time does not wear it out
+	retryPause = 5 * time.Second        // after a write has failed
+)
+
+// A Store has the newest list of each region that a node knows. Any number of goroutines may use it.
+type Store struct {
+	dir, node string
+	log       *slog.Logger
+	lists     atomic.Pointer[Lists]
+
+	// Each has a token after a list has changed.
+	changed, unsaved chan struct{}
+	written          chan struct{} // only if this node has changed it
+
+	mu      sync.Mutex       // for changes of lists
+	clock   func() time.Time // guarded by mu: the time of the directors; nil until the store is up to date
+	own     *List            // guarded by mu: the last list that this agent wrote
+	current chan struct{}    // closed when clock is set
+}
+
+// Open reads the lists in a folder. If dir is "", the store has no disk. node is the name of this node.
+func Open(dir, node string, log *slog.Logger) *Store {
+	s := &Store{dir: dir, node: node, log: log, changed: make(chan struct{}, 1), unsaved: make(chan struct{}, 1), written: make(chan struct{}, 1), current: make(chan struct{})}
+	all := Lists{}
+	s.lists.Store(&all)
+	if dir == "" {
+		return s
+	}
+	entries, err := os.ReadDir(dir)
+	for _, e := range entries {
+		region, isList := strings.CutSuffix(e.Name(), listSuffix)
+		if !isList {
+			continue
+		}
+		if l, bad := readList(filepath.Join(dir, e.Name())); bad != nil {
+			err = errors.Join(err, fmt.Errorf("%s: %w", e.Name(), bad))
+		} else if l.Region == region {
+			all[region] = l
+		}
+	}
+	if err != nil {
+		log.Error("saved lists of announced names cannot be read, so this node gets them from other nodes", "folder", dir, "error", err)
+	}
+	return s
+}
+
+func readList(path string) (*List, error) {
+	encoded, err := file.Read(path, MaxBytes)
+	if err != nil {
+		return nil, err
+	}
+	return Decode(encoded)
+}
+
+// Lists returns the newest lists.
+func (s *Store) Lists() Lists { return *s.lists.Load() }
+
+// Changed returns a channel that has a token after a list has changed. It is for one reader.
+func (s *Store) Changed() <-chan struct{} { return s.changed }
+
+// Written returns a channel that has a token after this node has written a list. It is for one reader.
+func (s *Store) Written() <-chan struct{} { return s.written }
+
+// Current returns a channel that is closed when the store is up to date.
+func (s *Store) Current() <-chan struct{} { return s.current }
+
+// SetCurrent notes that a director has no newer lists. now is the time of this director. Lists get their times by its clock: with a wrong clock, an agent would make
+// orphans that have expired already.
+func (s *Store) SetCurrent(now time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.clock == nil {
+		at := time.Now()
+		s.clock = func() time.Time { return now.Add(time.Since(at)) }
+		close(s.current)
+	}
+}
+
+// Merge takes a list of another node if it is newer. If it replaces a change of this agent that the other node did not know, Merge makes this change again.
+func (s *Store) Merge(l *List) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !l.Version.After(s.Lists().Of(l.Region).Version) {
+		return
+	}
+	s.put(l)
+	own := s.own
+	if own == nil || own.Region != l.Region {
+		return
+	}
+	s.own = nil
+	// An agent that was cut off for long may find many newer versions. Then its source knows better than an old change.
+	if isLost := !slices.Contains(l.History, own.Version.Sum); isLost && (l.Version.Number-own.Version.Number < maxHistory || s.clock().Sub(own.Time) < redoTime) {
+		if _, err := s.replace(l, own.Live()); err != nil {
+			s.log.Error("another node has replaced a change of the announced names, and it cannot be made again", "error", err)
+		}
+	}
+}
+
+// redoTime is how long an agent makes a change again if the history is too short to tell if it was lost.
+const redoTime = time.Minute
+
+// put puts a list in use. The caller has mu.
+func (s *Store) put(l *List) {
+	all := maps.Clone(s.Lists())
+	all[l.Region] = l
+	s.lists.Store(&all)
+	poke(s.changed)
+	poke(s.unsaved)
+}
+
+// ErrNotCurrent says that an agent may have an old list.
+var ErrNotCurrent = errors.New("this agent has not reached a director yet, so it does not know which names its region has. Its log says more")
+
+// Announce changes the list of this agent's region. change gets the live records, and returns all that the source wants. unconfirmed is the number of
+// names whose removal now waits for an operator. The rest of the change is made anyway.
+func (s *Store) Announce(region string, change func(live []Record) []Record) (unconfirmed int, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.clock == nil {
+		return 0, ErrNotCurrent
+	}
+	base := s.Lists().Of(region)
+	return s.replace(base, change(base.Live()))
+}
+
+// replace writes the list that follows base, unless nothing changes. The caller has mu.
+func (s *Store) replace(base *List, wanted []Record) (unconfirmed int, err error) {
+	now := s.clock()
+	records, unconfirmed := base.replace(wanted, now)
+	if slices.EqualFunc(records, base.Records, Record.Equal) {
+		return 0, nil
+	}
+	next, err := base.next(records, s.node, now)
+	if err != nil {
+		return 0, err
+	}
+	s.own = next
+	s.put(next)
+	poke(s.written)
+	return unconfirmed, nil
+}
+
+// Confirm removes names that sources have removed, but that are still served. It is for directors. If region is not "", the unconfirmed names of other regions stay.
+func (s *Store) Confirm(names []string, region string) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	set := map[string]bool{}
+	for _, name := range names {
+		set[name] = true
+	}
+	for _, l := range s.Lists() {
+		records := l.confirm(set, region)
+		if len(records) == len(l.Records) {
+			continue
+		}
+		next, err := l.next(records, s.node, time.Now())
+		if err != nil {
+			return err
+		}
+		s.put(next)
+		poke(s.written)
+	}
+	return nil
+}
+
+// Save writes changed lists to the disk until stop is closed. Then it writes the last changes. saved are the lists that the store had after Open.
+func (s *Store) Save(saved Lists, stop <-chan struct{}) {
+	saved, failing := maps.Clone(saved), false
+	for stopped := s.dir == ""; !stopped; {
+		select {
+		case <-s.unsaved:
+		case <-stop:
+			stopped = true
+		}
+		pause := savePause
+		if err := s.write(saved); err != nil {
+			if !failing {
+				s.log.Error("the announced names cannot be saved: see if the disk of the state folder is full", "error", err)
+			}
+			failing, pause = true, retryPause
+			poke(s.unsaved)
+		} else if failing {
+			failing = false
+			s.log.Info("the announced names are saved again")
+		}
+		select {
+		case <-time.After(pause):
+		case <-stop:
+		}
+	}
+}
+
+// write writes the lists that differ from the saved ones, and notes them there.
+func (s *Store) write(saved Lists) error {
+	for region, l := range s.Lists() {
+		if saved[region] == l {
+			continue
+		}
+		if err := renameio.WriteFile(filepath.Join(s.dir, region+listSuffix), l.encoded, 0o600); err != nil {
+			return err
+		}
+		saved[region] = l
+	}
+	return nil
+}
+
+// poke puts a token into a channel of capacity 1, unless one is there.
+func poke(c chan struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
