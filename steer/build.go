@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/miekg/dns"
 
@@ -36,6 +37,7 @@ func Build(in Input) *Snapshot {
 		answers: make([][families]answerTable, len(set.Services)),
 		records: make([][families][]records, len(set.Services)),
 		merged:  merges{},
+		shared:  map[recordsKey]*zones.RRset{},
 	}
 	if in.Previous != nil && s.SameAnswers(in.Previous) { // most views change only loads
 		return in.Previous
@@ -167,9 +169,30 @@ func (s *Snapshot) recordsOf(svc *zones.Service, j uint16, b *memberState, failO
 	}
 	r := &s.records[svc.Index][f][j]
 	if !r.made {
-		*r = records{true, makeRecords(svc, svc.Members[j], b, false, f)}
+		*r = records{true, s.sharedRecords(svc, svc.Members[j], b, f)}
 	}
 	return r.set
+}
+
+// A recordsKey has all that decides the records of an announced service in one region.
+type recordsKey struct {
+	zone      *zones.Zone
+	endpoints string
+	states    [zones.MaxAddresses]health.State
+	ttl       uint32
+	family    family
+}
+
+// sharedRecords calls makeRecords. Announced services share the result, because thousands of them can have the same addresses.
+func (s *Snapshot) sharedRecords(svc *zones.Service, m zones.Member, b *memberState, f family) *zones.RRset {
+	if svc.Subtree == nil {
+		return makeRecords(svc, m, b, false, f)
+	}
+	key := recordsKey{svc.Zone, strings.Join(m.Endpoints(), " "), b.endpoints, b.ttl, f}
+	if s.shared[key] == nil {
+		s.shared[key] = makeRecords(svc, m, b, false, f)
+	}
+	return s.shared[key]
 }
 
 // makeRecords returns one member's records of one family, nil if it has none. It uses only the endpoints in the best state.

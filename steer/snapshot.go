@@ -17,13 +17,14 @@ type Snapshot struct {
 	Generation  uint64
 	Set         *zones.Set
 	Rankings    *Rankings
-	Stale       bool                    // no agent has reported for a while, and the last view stays in use
-	members     [][]memberState         // by Service.Index and position in Service.Members
-	answers     [][families]answerTable // by Service.Index
-	records     [][families][]records   // by Service.Index and position in Service.Members
-	merged      merges                  // the partitions in use, which the next Build may reuse
-	since       stateTimes              // since the keeper began
-	answerTimes *answerTimes            // times of answers; belongs to the keeper; nil if no keeper made the snapshot
+	Stale       bool                        // no agent has reported for a while, and the last view stays in use
+	members     [][]memberState             // by Service.Index and position in Service.Members
+	answers     [][families]answerTable     // by Service.Index
+	records     [][families][]records       // by Service.Index and position in Service.Members
+	shared      map[recordsKey]*zones.RRset // the records of announced services; only Build uses it
+	merged      merges                      // the partitions in use, which the next Build may reuse
+	since       stateTimes                  // since the keeper began
+	answerTimes *answerTimes                // times of answers; belongs to the keeper; nil if no keeper made the snapshot
 }
 
 // familyOf returns the family of endpoints for which a query asks. If a service has addresses, only A and AAAA are
