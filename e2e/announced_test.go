@@ -81,7 +81,7 @@ func TestAnnouncedNames(t *testing.T) {
 	f.order(0, "accept", "region", "eu-west")
 	f.waitFor("shop", noName) // and not the address that another region removed before
 	f.waitFor("app1", eu)
-	if out, err := f.run("accept", "--server", local(f.admin[1])); err != nil || out != "nothing waits for an operator\n" {
+	if out, err := f.run("accept", "--server", local(f.admin[1])); err != nil || out != "there is nothing to confirm\n" {
 		t.Errorf("accept: %v\n%s", err, out)
 	}
 }

@@ -22,8 +22,8 @@ import (
 
 // Config is the mesh as the configuration file states it.
 type Config struct {
-	// The node's address for gossip over UDP and TCP, "host:port". An agent behind NAT or a firewall can have "none" here, or --mesh none. Then it does not gossip and needs no
-	// gossip key: see mesh.connect.
+	// The node's address for gossip over UDP and TCP, "host:port". For an agent behind NAT or a firewall, write "none". Then it only connects
+	// outwards: see mesh.connect.
 	Listen string `mapstructure:"listen"`
 	// The address at which other nodes reach this node, "host:port". Optional. You need it if the address differs from
 	// listen, or if listen is "[::]:port".
@@ -31,7 +31,7 @@ type Config struct {
 	// Addresses of other nodes, "host:port", at most 64. The node connects to all of them. If one does not answer, the node tries it again. The list can have the
 	// node itself, so it can be the same on all nodes.
 	Join []string `mapstructure:"join"`
-	// For agents with "--mesh none": the address of each director, "host:port", at most 64. These are the addresses in listen.agents. The agent keeps one TLS stream to each
+	// For agents with "--mesh none": the address of each director, "host:port", at most 64. Here the agent reaches the port in listen.agents. The agent keeps one TLS stream to each
 	// of them, and nobody connects to the agent. Both sides prove who they are with mesh.identity, so you also need mesh.directors and agent_keys. Optional.
 	Connect []string `mapstructure:"connect"`
 	// A file with the gossip keys, one on each line. "nearcast keygen mesh" makes one. All nodes need the same file. The

@@ -293,7 +293,7 @@ func connectProblem(err error) string {
 	case errors.Is(err, errReplaced):
 		return "two addresses in mesh.connect lead to the same director: give each director its own address"
 	}
-	return "no connection to a director: see if it runs, if it has listen.agents, and if a firewall blocks the port. If so, read its log"
+	return "no connection to a director: check that it runs, that it has listen.agents, and that no firewall blocks the port. If all this is right, read its log"
 }
 
 // maxTunnelsGone is how many agents with a tunnel stay in the view after they are gone. The pods of a cluster get a new name with each start.

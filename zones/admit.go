@@ -6,12 +6,14 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+
+	"github.com/miekg/dns"
 )
 
 // Bounds of what one region announces in one subtree.
 const (
 	maxAnnouncedEndpoints = 256 // different ones. Agents of eight regions check each of them every second
-	leavingShare          = 5   // all bounds are so many times higher with the names that leave, because those of a whole day add up
+	leavingShare          = 5   // the bounds are so many times higher for names that leave. They add up for a whole day
 )
 
 // An Announcement is what a region says of a name. A name can have several, such as one for IPv4 and one for IPv6.
@@ -100,14 +102,16 @@ func (g *Gate) newName(a Announcement) (n *announcedName, why string) {
 	t := g.set.subtreeOf(wire)
 	switch {
 	case t == nil:
-		return nil, "no entry of zones[].announced allows this name"
+		return nil, "no item of zones[].announced allows this name"
 	case !slices.ContainsFunc(t.Template.Members, func(m Member) bool { return m.Region == g.region }):
 		return nil, "announced[].regions does not list this region"
 	}
 	if m := g.set.Find([]byte(wire)); m.Kind == Exact && m.Node.Service != nil {
 		return nil, "the configuration has a service with this name"
 	}
-	if accepted, _ := g.set.collision(wire, t.Template.Zone, t.Template.CNAME); accepted != "" {
+	if accepted, found := g.set.collision(wire, t.Template.Zone, t.Template.CNAME); found != 0 {
+		return nil, fmt.Sprintf("the zone file already has %s records for it. Delete them there, or announce another name", dns.Type(found))
+	} else if accepted != "" {
 		return nil, "it must be " + accepted
 	}
 	if g.used[t] == nil {
@@ -153,9 +157,9 @@ func (g *Gate) admitTargets(a Announcement, n *announcedName) (allowed []string)
 		case endpoint == a.Name+".":
 			why = "a name cannot point to itself"
 		case len(n.endpoints) >= most:
-			why = fmt.Sprintf("a name can have at most %d in one region", most)
+			why = fmt.Sprintf("a name can have at most %d addresses, or 1 host name, in each region", MaxAddresses)
 		case !used.endpoints[endpoint] && len(used.endpoints) >= a.bound(maxAnnouncedEndpoints):
-			why = fmt.Sprintf("the region already has %d different ones under %s", len(used.endpoints), n.subtree.Under)
+			why = fmt.Sprintf("the region already uses %d addresses for this item of zones[].announced. Use fewer, or add an item", len(used.endpoints))
 		default:
 			n.endpoints, used.endpoints[endpoint] = slices.Insert(n.endpoints, at, endpoint), true
 		}

@@ -15,7 +15,7 @@ type AnnouncedConfig struct {
 	Under string `mapstructure:"under"`
 	// The networks in which announced addresses must be, such as 203.0.113.0/24. Each entry has either addresses or cnames.
 	Addresses []string `mapstructure:"addresses"`
-	// Use this if your load balancers have host names instead of addresses. An announced host name must be below one of these domains. Example: elb.amazonaws.com.
+	// Use this if your load balancers have host names instead of addresses. An announced host name must be below one of these domains. Example: elb.eu-west-1.amazonaws.com.
 	CNAMEs []string `mapstructure:"cnames"`
 	// The regions that may announce these names. With "steer: failover", the first one is the preferred one. Optional, default: all regions, in the order of this file.
 	Regions []string `mapstructure:"regions"`

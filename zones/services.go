@@ -162,8 +162,8 @@ func (l *loader) serviceName(key, name string, z *Zone) (string, bool) {
 	return wire, true
 }
 
-// collision says why a service cannot have a name, "" if it can. A service with addresses owns A and AAAA there, a
-// service with CNAMEs owns the whole name. t is the type of the records that are in the way, 0 if there is another reason.
+// collision says why a service cannot have a name, "" if it can. A service with addresses owns A and AAAA there. A
+// service with CNAMEs owns the whole name. The result t is the type of the records that are in the way, 0 if there is another reason.
 func (s *Set) collision(wire string, z *Zone, cname bool) (accepted string, t uint16) {
 	m := s.Find([]byte(wire))
 	switch {

@@ -39,9 +39,9 @@ Without a subcommand, "nearcast accept" changes nothing. It lists what waits, wi
 	}
 	c.flags(cmd)
 	cmd.AddCommand(
-		newAcceptRemoval("region REGION", "eu-west", "Remove all names that a region has removed, and that are still served", arguments(1),
+		newAcceptRemoval("region REGION", "eu-west", "Stop serving all names that a region no longer announces", arguments(1),
 			func(args []string) admin.Removal { return admin.Removal{Region: args[0]} }),
-		newAcceptRemoval("name NAME...", "shop.apps.geo.example.com", "Remove names that their regions have removed, and that are still served", cobra.MinimumNArgs(1),
+		newAcceptRemoval("name NAME...", "shop.apps.geo.example.com", "Stop serving some names that are no longer announced", cobra.MinimumNArgs(1),
 			func(args []string) admin.Removal { return admin.Removal{Names: args} }),
 		newAcceptGeo(),
 	)
@@ -75,16 +75,18 @@ func printWaiting(w io.Writer, s *admin.Status) {
 		}
 	}
 	if !waits {
-		fmt.Fprintln(w, "nothing waits for an operator")
+		fmt.Fprintln(w, "there is nothing to confirm")
 	}
 }
 
 func newAcceptRemoval(use, example, short string, args cobra.PositionalArgs, removal func(args []string) admin.Removal) *cobra.Command {
 	c := &client{}
 	cmd := &cobra.Command{
-		Use:     use,
-		Short:   short,
-		Long:    short + `. Run it at one director: this director tells the others. If another region still announces a name, the name stays there.`,
+		Use:   use,
+		Short: short,
+		Long: short + `. This includes names that would stay for a day.
+If no other region announces a name, it stops working at once. So first run "nearcast accept", which lists the names.
+Run the command at one director. This director tells the others.`,
 		Example: "  nearcast accept " + strings.Fields(use)[0] + " " + example,
 		Args:    args,
 		RunE: func(cmd *cobra.Command, args []string) error {

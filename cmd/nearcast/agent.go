@@ -217,7 +217,7 @@ func (a *agentProcess) reloadLoop(ctx context.Context, m *healthmesh.Mesh, reloa
 	}
 }
 
-// follow gives the mesh and the checks the endpoints of the configuration, and those of the newest lists.
+// follow gives the mesh and the checks all configured and announced endpoints.
 func (a *agentProcess) follow(ctx context.Context, m *healthmesh.Mesh, reload chan<- agent.Options) {
 	prev := a.announced
 	if a.announced = a.loaded.admit(a.lists.Lists(), prev, time.Now()); a.announced.hasSamePlan(prev) {

@@ -75,7 +75,7 @@ func (a *agentProcess) announceFile(ctx context.Context, names *announce.Source)
 	defer w.Close()
 	for {
 		if err := names.AnnounceFile(path); err != nil {
-			a.log.Error("the names in the file are not all announced", "error", err)
+			a.log.Error("the served names differ from the file", "error", err)
 		}
 		select {
 		case <-w.Changed():

@@ -228,7 +228,7 @@ func (d *director) showAnnounced(now *admin.Announced) {
 		log.Log(slog.LevelWarn, "names removed from the answers, because no region announces them", "names", admin.SomeNames(names))
 	}
 	if problems := added(before.Problems, now.Problems); problems != nil {
-		log.Log(slog.LevelWarn, "names are not served as they are announced", "number", len(problems), "first", problems[0])
+		log.Log(slog.LevelWarn, `some announced names are dropped or changed: "nearcast status" says why`, "number", len(problems), "first", problems[0])
 	}
 }
 

@@ -149,8 +149,8 @@ type Service struct {
 // Announced is a part of a zone in which agents may announce names, with its health check.
 type Announced struct {
 	zones.AnnouncedConfig `mapstructure:",squash"`
-	// The health check for the announced addresses. Agents check each address once, however many names it has. So the check does not ask for one of these names. The default for "host" is
-	// "wildcard." and the name in "under", such as wildcard.apps.geo.example.com. Optional: without a check, an address is up as long as an agent of its region sends reports.
+	// The health check for the announced addresses. There is one check for each address, and not for each name. With "under: apps", the default for "host" is
+	// wildcard.apps.geo.example.com. Optional: without a check, an address is up as long as an agent of its region sends reports.
 	Check check.Check `mapstructure:"check"`
 }
 

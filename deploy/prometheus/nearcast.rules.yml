@@ -149,7 +149,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} does not answer Prometheus, and only one director is left"
-          description: "Users are served, but no name works if the last director fails, too. See if nearcast runs on this machine, and start it again."
+          description: "DNS still works, with only one director. Start nearcast on the machine that does not answer. Do not restart the director that works."
           runbook_url: https://github.com/nearcast/nearcast/blob/main/docs/OPERATING.md#nearcastonedirectorleft
 
       - alert: NearcastDirectorDown

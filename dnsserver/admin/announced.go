@@ -71,7 +71,7 @@ func (a *Announced) warnings() (all []string) {
 	}
 	all = append(all, a.Problems[:min(len(a.Problems), namedNames)]...)
 	if more := len(a.Problems) - namedNames; more > 0 {
-		all = append(all, fmt.Sprintf("%d more names are not served as they are announced; status --json lists them", more))
+		all = append(all, fmt.Sprintf("%d more announced names are dropped or changed; status --json lists them", more))
 	}
 	return all
 }
@@ -145,13 +145,13 @@ func (a *Announced) removable(q Removal) (names []string, err error) {
 		for _, name := range q.Names {
 			name = strings.ToLower(strings.TrimSuffix(name, "."))
 			if _, waits := slices.BinarySearch(waiting, name); !waits {
-				return nil, fmt.Errorf(`%q does not wait for its removal. If a region still announces it, remove it there first. "nearcast accept" lists what waits`, name)
+				return nil, fmt.Errorf(`nothing was removed: "nearcast accept" does not list %q. If a region still announces it, remove it there first`, name)
 			}
 			names = append(names, name)
 		}
 	}
 	if names == nil {
-		return nil, fmt.Errorf(`no name of the region %q waits for its removal. "nearcast accept" lists what waits`, q.Region)
+		return nil, fmt.Errorf(`nothing was removed: "nearcast accept" lists no name of the region %q`, q.Region)
 	}
 	slices.Sort(names)
 	return slices.Compact(names), nil

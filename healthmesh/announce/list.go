@@ -59,7 +59,7 @@ func compareRecords(a, b Record) int {
 
 // A Version identifies a list of a region. The zero Version is before all others.
 //
-// The number is that of the previous list plus 1. It does not come from a clock. So a node that has an old list cannot replace a newer one by writing.
+// The number grows by 1 with each change. It does not come from a clock. So a node that has an old list cannot replace a newer one by writing.
 type Version struct {
 	Number uint64 `json:"number"`
 	Sum    uint64 `json:"sum"` // of the content. It decides between two lists that were written at the same time

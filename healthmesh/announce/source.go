@@ -50,13 +50,13 @@ func (s *Source) logProblems(problems []string) {
 	for _, p := range problems {
 		if !s.logged[p] && !logged[p] {
 			if fresh++; fresh <= maxProblems {
-				s.Log.Warn("a name is not announced as its source says", "problem", p)
+				s.Log.Warn("a name was dropped or changed, because the zone does not allow all of it", "problem", p)
 			}
 		}
 		logged[p] = true
 	}
 	if s.logged = logged; fresh > maxProblems {
-		s.Log.Warn("more names are not announced as their source says", "number", fresh-maxProblems)
+		s.Log.Warn("more names were dropped or changed", "number", fresh-maxProblems)
 	}
 }
 
@@ -71,7 +71,8 @@ func (s *Source) write(change func(live []Record) []Record) error {
 		s.Log.Info("the region announces a new list", "version", after.Version.Number, "names", len(namesOf(after.Live())), "names_before", len(namesOf(before.Live())))
 	}
 	if unconfirmed > 0 {
-		return fmt.Errorf("the removal of %d names is refused, because they are more than %d %% of the names of %s. The rest of the change is made. If the removal is right, run: nearcast accept region %[3]s",
+		return fmt.Errorf("%d names are still served, because they are more than %d %% of the names of %s. All other changes are in use. "+
+			"If the removal is a mistake, repair external-dns or the file. Otherwise run: nearcast accept region %[3]s",
 			unconfirmed, MaxRemoved, s.Region)
 	}
 	return nil

@@ -134,8 +134,8 @@ func (s *Store) put(l *List) {
 // ErrNotCurrent says that an agent may have an old list.
 var ErrNotCurrent = errors.New("this agent has not reached a director yet, so it does not know which names its region has. Its log says more")
 
-// Announce changes the list of this agent's region. change gets the live records, and returns all that the source wants. unconfirmed is the number of
-// names whose removal now waits for an operator. The rest of the change is made anyway.
+// Announce changes the list of this agent's region. change gets the live records, and returns all that the source wants.
+// The result is the number of names whose removal now waits for an operator. The rest of the change is made anyway.
 func (s *Store) Announce(region string, change func(live []Record) []Record) (unconfirmed int, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -182,7 +182,7 @@ func (s *Source) apply(w http.ResponseWriter, r *http.Request) {
 		return append(served, owners...)
 	})
 	if err != nil {
-		s.Log.Warn("a change by external-dns is refused", "error", err)
+		s.Log.Warn("a change by external-dns is not complete", "error", err)
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return
 	}
