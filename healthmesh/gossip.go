@@ -396,6 +396,21 @@ func (m *members) all() []memberlist.Node {
 	return slices.SortedFunc(maps.Values(m.byName), func(a, b memberlist.Node) int { return strings.Compare(a.Name, b.Name) })
 }
 
+// directors lists the directors whose cards count, in no order.
+func (m *members) directors() (all []memberlist.Node) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for name := range m.byName {
+		if regionOf(name) != "" {
+			continue
+		}
+		if n, ok := m.known(name); ok {
+			all = append(all, n)
+		}
+	}
+	return all
+}
+
 // A broadcast is one report in a queue. A newer one of the same name takes its place.
 type broadcast struct {
 	name string

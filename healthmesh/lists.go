@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/cespare/xxhash/v2"
-	"github.com/hashicorp/memberlist"
 
 	"github.com/nearcast/nearcast/healthmesh/announce"
 	"github.com/nearcast/nearcast/healthmesh/view"
@@ -34,7 +33,8 @@ const (
 	stepNewer
 	stepLast
 
-	maxExchange    = 3 * announce.MaxBytes // bytes of the lists in one step. The others follow on the next beat
+	maxExchange    = 3 * announce.MaxBytes // bytes of the lists that one peer gets in a beat. The others follow on the next one
+	clockPause     = time.Minute           // after which an agent asks a director for its time again
 	maxListSenders = 64                    // streams at once
 	maxListLines   = 10                    // warnings in a minute
 )
@@ -61,6 +61,8 @@ type listExchanger struct {
 
 	// Only run uses these.
 	nonce    uint64
+	timed    time.Time       // when a director last answered the nonce
+	sent     *tally[string]  // bytes of lists, by peer
 	turn     int             // of the director that an agent asks next
 	answered *tally[string]  // summaries, by peer
 	sending  map[string]bool // peers to which a stream is open
@@ -72,11 +74,13 @@ type listExchanger struct {
 func newListExchanger(o Options, g *gossip, plan func() *view.Plan) *listExchanger {
 	x := &listExchanger{
 		o: o, name: g.name, store: cmp.Or(o.Lists, announce.Open("", o.Name, o.Log)), inbox: g.inbox.lists, plan: plan, log: loglimit.New(o.Log, maxListLines), newPeers: make(chan struct{}, 1),
-		nonce: rand.Uint64() | 1, answered: newTally[string](o.Config.Beat / 2), sending: map[string]bool{}, again: map[string]bool{}, done: make(chan string, maxListSenders),
+		nonce: newNonce(), sent: newTally[string](o.Config.Beat), answered: newTally[string](o.Config.Beat / 2), sending: map[string]bool{}, again: map[string]bool{}, done: make(chan string, maxListSenders),
 	}
 	x.peers.Store(new([]listPeer))
 	return x
 }
+
+func newNonce() uint64 { return rand.Uint64() | 1 }
 
 // run exchanges lists until ctx ends.
 func (x *listExchanger) run(ctx context.Context) {
@@ -156,7 +160,9 @@ func (x *listExchanger) sendSummary() {
 		s.Nonce = x.nonce
 	} else if x.o.Role == roleAgent {
 		x.turn = (x.turn + 1) % len(to)
-		to = to[x.turn : x.turn+1]
+		if to = to[x.turn : x.turn+1]; time.Since(x.timed) > clockPause {
+			s.Nonce = x.nonce
+		}
 	}
 	for _, p := range to {
 		_ = p.packet(s.Encode()) // the next one comes soon
@@ -212,6 +218,7 @@ func (x *listExchanger) handleExchange(message []byte) {
 	}
 	if region == "" && e.Nonce == x.nonce && (len(behind) == 0 || x.o.Role == roleAgent && !behind[x.o.Region]) {
 		x.store.SetCurrent(e.Time)
+		x.nonce, x.timed = newNonce(), time.Now()
 	}
 	if p, ok := x.peer(e.From); ok && e.Step < stepLast && (len(newer) > 0 || e.Step == stepVersions && len(behind) > 0) {
 		x.send(p, e.Step+1, e.Nonce, newer)
@@ -228,7 +235,7 @@ func (x *listExchanger) merge(theirs wire.ListOf, from string) {
 		x.log.Log(slog.LevelWarn, "announced names refused: the list is not understood", "sender", from, "region", theirs.Region, "error", err)
 		return
 	}
-	x.store.Merge(l)
+	x.store.Merge(l, l.Region == x.o.Region)
 }
 
 // push sends a director the lists that this node has written.
@@ -238,7 +245,7 @@ func (x *listExchanger) push(to listPeer) {
 	}
 	written := map[string]bool{}
 	for region, l := range x.store.Lists() {
-		written[region] = l.By == x.o.Name && maySend(x.name, region)
+		written[region] = l.IsLocal() && maySend(x.name, region)
 	}
 	x.send(to, stepNewer, 0, written)
 }
@@ -248,12 +255,13 @@ func (x *listExchanger) send(to listPeer, step uint8, nonce uint64, regions map[
 	if x.sending[to.name] || len(x.sending) >= maxListSenders {
 		return
 	}
-	e, lists, room := wire.Exchange{From: x.name, Step: step, Nonce: nonce, Time: x.o.Wall()}, x.store.Lists(), maxExchange
+	e, lists, room := wire.Exchange{From: x.name, Step: step, Nonce: nonce, Time: x.o.Wall()}, x.store.Lists(), maxExchange-x.sent.count(to.name)
 	for _, r := range x.plan().Regions {
 		l := lists.Of(r.Name)
 		one := wire.ListOf{Region: r.Name, Number: l.Version.Number, Sum: l.Version.Sum}
 		if regions[r.Name] && len(l.Encoded()) <= room {
 			one.Encoded, room = l.Encoded(), room-len(l.Encoded())
+			x.sent.add(to.name, len(l.Encoded()))
 		}
 		e.Lists = append(e.Lists, one)
 	}
@@ -290,11 +298,18 @@ func (m *Mesh) settleLists(ctx context.Context) {
 	if !x.plan().Announces {
 		return
 	}
-	if len(x.store.Lists()) > 0 && !slices.ContainsFunc(m.loop.gossip.members.all(), func(n memberlist.Node) bool { return regionOf(n.Name) == "" && n.Name != x.name }) {
+	if len(x.store.Lists()) > 0 && len(m.loop.gossip.members.directors()) <= 1 {
 		return
 	}
 	select {
 	case <-x.store.Current():
+		if len(x.store.Lists()) > 0 {
+			return
+		}
+	case <-m.stopped:
+	case <-ctx.Done():
+	}
+	select { // the other director may have lost its lists, too
 	case <-m.stopped:
 	case <-ctx.Done():
 	}

@@ -48,6 +48,7 @@ type tunnels struct {
 	refused *loglimit.Limiter
 
 	reportsSize atomic.Int64 // of an agent: bytes of the last frameReports
+	stopping    atomic.Bool  // this node has said goodbye
 
 	mu     sync.Mutex
 	byName map[string]*tunnel // guarded by mu
@@ -70,7 +71,7 @@ func (s *tunnels) all() []*tunnel {
 
 var errReplaced = errors.New("a node with the same name has connected. Give each node its own name (--name), and list each director once in mesh.connect")
 
-// serve runs a tunnel until it ends. It replaces an older one with the same name, whose path is probably dead.
+// serve runs a tunnel until it ends. It replaces an older one with the same name and key, whose path is probably dead.
 func (s *tunnels) serve(t *tunnel) error {
 	s.mu.Lock()
 	same := 0
@@ -84,6 +85,8 @@ func (s *tunnels) serve(t *tunnel) error {
 		t.cancel(errSharedKey)
 	case old == nil && len(s.byName) >= maxMembers:
 		t.cancel(errFull)
+	case old != nil && old.key != t.key:
+		t.cancel(errReplaced)
 	case old != nil:
 		old.cancel(errReplaced)
 		fallthrough
@@ -120,6 +123,7 @@ func (s *tunnels) members() (here map[string]view.Member, left map[string]bool) 
 func (s *tunnels) sayGoodbye(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, leaveTime)
 	defer cancel()
+	s.stopping.Store(true)
 	var sending sync.WaitGroup
 	for _, t := range s.all() {
 		sending.Go(func() { // it ends with the tunnel
@@ -317,7 +321,11 @@ func (c *eventLoop) updateTunnelMembers(now time.Time) {
 	for name, was := range m.here {
 		if _, is := here[name]; !is {
 			m.gone = slices.Insert(m.gone, 0, view.Gone{Member: was, Left: left[name], Since: now})
-			c.logGone(name, left[name])
+			if left[name] {
+				c.logGone(name, true)
+			} else if !c.tunnels.stopping.Load() {
+				c.logOf(name).Log(slog.LevelWarn, "a node disappeared without a normal stop: see if it runs, and if it can reach listen.agents of this director", "member", name)
+			}
 		}
 	}
 	for name := range here {

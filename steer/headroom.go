@@ -48,7 +48,7 @@ func (s *Snapshot) CheckHeadroom(v *view.View, region string, share float64) err
 		if services[key] == nil {
 			sets, others[key] = append(sets, key), left
 		}
-		services[key] = append(services[key], svc.Name)
+		services[key] = append(services[key], svc.AllNames()...)
 	}
 	var problems []string
 	for _, key := range sets {
@@ -122,7 +122,7 @@ func (s *Snapshot) Draws(region string) string {
 	var services []string
 	for _, svc := range s.Set.Services {
 		if len(svc.Members) > 1 && s.member(svc, region) >= 0 && s.noneUp(svc, allMembers(svc)) {
-			services = append(services, svc.Name)
+			services = append(services, svc.AllNames()...)
 		}
 	}
 	if services == nil {
@@ -147,11 +147,11 @@ func (s *Snapshot) Remains(v *view.View, region string) string {
 			continue
 		}
 		if len(svc.Members) == 1 {
-			only = append(only, svc.Name)
+			only = append(only, svc.AllNames()...)
 		} else if r := v.Regions[region]; r != nil && takesOut(r.Order) && effectiveOrders(svc, s.Set.Regions, v)[j] == nil {
-			needed = append(needed, svc.Name)
+			needed = append(needed, svc.AllNames()...)
 		} else if svc.LastResort == nil && !s.hasOther(v, svc, allMembers(svc), region) {
-			alone = append(alone, svc.Name)
+			alone = append(alone, svc.AllNames()...)
 		} else {
 			parts = append(parts, s.remainsByRule(v, svc, region)...)
 		}
@@ -173,7 +173,7 @@ func (s *Snapshot) remainsByRule(v *view.View, svc *zones.Service, region string
 	for i, r := range svc.Rules {
 		members := slices.Concat(r.Groups...)
 		if r.Only && r.LastResort == nil && slices.Contains(members, uint16(s.member(svc, region))) && !s.hasOther(v, svc, members, region) {
-			warnings = append(warnings, fmt.Sprintf("clients in %s still get %s for %s: rule %d allows no other region that works", &r.Clients, region, listed([]string{svc.Name}), i+1))
+			warnings = append(warnings, fmt.Sprintf("clients in %s still get %s for %s: rule %d allows no other region that works", &r.Clients, region, listed(svc.AllNames()), i+1))
 		}
 	}
 	return warnings
@@ -295,7 +295,7 @@ func (s *Snapshot) MinActive(v *view.View, region string) error {
 		if short[step] == nil {
 			steps = append(steps, step)
 		}
-		short[step] = append(short[step], svc.Name)
+		short[step] = append(short[step], svc.AllNames()...)
 	}
 	if steps == nil {
 		return nil

@@ -26,7 +26,7 @@ func (s *Snapshot) Regions(v *view.View) []RegionStatus {
 	statuses := make([][]sameStatus, len(s.Set.Regions))
 	for _, svc := range s.Set.Services {
 		for j, m := range svc.Members {
-			statuses[m.Region] = addService(statuses[m.Region], RegionStatus{s.stateOf(svc, j), s.cause(v, svc, j)}, svc.Name)
+			statuses[m.Region] = addService(statuses[m.Region], RegionStatus{s.stateOf(svc, j), s.cause(v, svc, j)}, svc.AllNames())
 		}
 	}
 	all := make([]RegionStatus, len(s.Set.Regions))
@@ -44,12 +44,12 @@ func (s *Snapshot) Regions(v *view.View) []RegionStatus {
 }
 
 // addService adds a service to the entry with the same status.
-func addService(all []sameStatus, status RegionStatus, service string) []sameStatus {
+func addService(all []sameStatus, status RegionStatus, names []string) []sameStatus {
 	i := slices.IndexFunc(all, func(s sameStatus) bool { return s.RegionStatus == status })
 	if i < 0 {
-		return append(all, sameStatus{status, []string{service}})
+		return append(all, sameStatus{status, slices.Clone(names)})
 	}
-	all[i].services = append(all[i].services, service)
+	all[i].services = append(all[i].services, names...)
 	return all
 }
 

@@ -13,7 +13,7 @@ import (
 // Bounds of what one region announces in one subtree.
 const (
 	maxAnnouncedEndpoints = 256 // different ones. Agents of eight regions check each of them every second
-	leavingShare          = 5   // the bounds are so many times higher for names that leave. They add up for a whole day
+	leavingShare          = 3   // the bounds are so many times higher for names that leave. They add up for a whole day
 )
 
 // An Announcement is what a region says of a name. A name can have several, such as one for IPv4 and one for IPv6.

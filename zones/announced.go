@@ -85,9 +85,17 @@ func (s *Service) Owner() string {
 // Title names the service for people.
 func (s *Service) Title() string {
 	if more := len(s.Names) - 1; more > 0 {
-		return fmt.Sprintf("%s (and %d more)", s.Name, more)
+		return fmt.Sprintf("%s and %d more", strings.TrimSuffix(s.Name, "."), more)
 	}
 	return s.Name
+}
+
+// AllNames returns the names that the service answers. The caller must not change the result.
+func (s *Service) AllNames() []string {
+	if s.Names != nil {
+		return s.Names
+	}
+	return []string{s.Name}
 }
 
 // WithTemplates returns the services, and the templates of the subtrees.

@@ -141,3 +141,21 @@ func TestWith(t *testing.T) {
 		t.Errorf("regions that choose different policies: %q", problems)
 	}
 }
+
+func TestANameHidesNoWildcard(t *testing.T) {
+	base := announcingSet(t)
+	us, eu := base.Gate("us-east"), base.Gate("eu-west")
+	us.Admit(Announcement{Name: "*.z.geo.example.com", Targets: []string{"203.0.113.1"}})
+	for _, name := range []string{"a.b.z", "c.z", "*.d.e.z"} {
+		eu.Admit(Announcement{Name: name + ".geo.example.com", Targets: []string{"203.0.113.2"}})
+	}
+	set, _ := base.With([]*Gate{eu, us})
+	for address, names := range map[string]string{"203.0.113.1": "x.z b.z x.b.z x.a.b.z x.c.z e.z d.e.z x.e.z", "203.0.113.2": "a.b.z c.z x.d.e.z"} {
+		for name := range strings.FieldsSeq(names) {
+			wire, _ := wireName(name + ".geo.example.com.")
+			if n := set.Find([]byte(wire)).Node; n == nil || n.Service == nil || n.Service.Members[0].Addrs[0].String() != address {
+				t.Errorf("%s does not have %s", name, address)
+			}
+		}
+	}
+}

@@ -8,6 +8,7 @@ import (
 	"math"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"github.com/miekg/dns"
 )
@@ -35,7 +36,7 @@ func (s *Set) With(gates []*Gate) (with *Set, problems []string) {
 	services := map[key]*Service{}
 	var parts []*announcedName // by position in the members of the template; nil for a region that does not announce the name
 	var encoded []byte
-	for _, name := range slices.Sorted(maps.Keys(names)) {
+	for _, name := range slices.SortedFunc(maps.Keys(names), wildcardsFirst) {
 		t := names[name].subtree
 		if t.Template.Zone.Absent != "" {
 			continue
@@ -54,13 +55,47 @@ func (s *Set) With(gates []*Gate) (with *Set, problems []string) {
 			if svc, agree = t.service(parts); !agree {
 				problems = append(problems, fmt.Sprintf("%q has the policy %s, because its regions choose different ones", name[:len(name)-1], svc.Policy))
 			}
-			svc.Index, svc.Name = len(with.Services), name
+			svc.Index = len(with.Services)
 			services[key{t, string(encoded)}], with.Services = svc, append(with.Services, svc)
 		}
 		svc.Names = append(svc.Names, name)
-		with.ownNode(s, names[name].wire, svc.Zone).Service = svc
+		with.addName(s, names[name].wire, svc)
+	}
+	for _, svc := range with.Services[len(s.Services):] {
+		slices.Sort(svc.Names)
+		svc.Name = svc.Names[0]
 	}
 	return with, problems
+}
+
+// wildcardsFirst sorts a wildcard before all names that it covers. "*" is before all other characters of a host name.
+func wildcardsFirst(a, b string) int {
+	return cmp.Or(strings.Count(a, ".")-strings.Count(b, "."), strings.Compare(a, b))
+}
+
+// addName gives a name a service. In a zone file, a name hides a wildcard from its parents and from all names below them (RFC 4592). Here it does not: one region
+// could otherwise take names away that another region serves.
+func (s *Set) addName(base *Set, key string, svc *Service) {
+	top := key
+	if isWildcard(key) {
+		top = parent(key)
+	}
+	cover := s.Find([]byte(top))
+	var missing []string
+	for up := parent(top); cover.Kind == Wildcard && s.names[up] == nil; up = parent(up) {
+		missing = append(missing, up)
+	}
+	s.ownNode(base, key, svc.Zone).Service = svc
+	for _, up := range missing {
+		delete(s.names, up)
+	}
+	switch n := s.names[top]; {
+	case cover.Kind != Wildcard:
+	case top == key:
+		n.star = cover.Node
+	default:
+		n.Sets, n.Service = cover.Node.Sets, cover.Node.Service
+	}
 }
 
 // Announces tells if the set has an announced name.

@@ -26,7 +26,6 @@ import (
 
 func newAgent() *cobra.Command {
 	var from source
-	var healthz string
 	cmd := &cobra.Command{
 		Use:   "agent -c FILE --region REGION",
 		Short: "Run an agent: check the endpoints of a region",
@@ -50,28 +49,26 @@ works behind NAT and firewalls.`,
 			if err != nil {
 				return err
 			}
-			a := &agentProcess{source: from, name: from.node(l), state: from.stateDir(&l.Config), rights: rights, log: log, loaded: l, hup: hup, healthz: healthz}
+			a := &agentProcess{source: from, name: from.node(l), state: from.stateDir(&l.Config), rights: rights, log: log, loaded: l, hup: hup}
 			return a.run(ctx)
 		},
 	}
 	from.flags(cmd)
 	cmd.Flags().StringVar(&from.agent, "region", "", "region that this agent is in")
-	from.announceFlags(cmd)
-	cmd.Flags().StringVar(&healthz, "healthz", "", "address on which the agent answers GET /healthz, for the probes of Kubernetes")
+	from.agentFlags(cmd)
 	cobra.CheckErr(cmd.MarkFlagRequired("region"))
 	return cmd
 }
 
 // An agentProcess is a process that checks one region and reports.
 type agentProcess struct {
-	source  source
-	name    string // name in the mesh
-	state   string // this node's state folder
-	log     *slog.Logger
-	rights  rights  // the rights that it kept at the start
-	loaded  *loaded // owned by reloadLoop once run has begun
-	hup     <-chan os.Signal
-	healthz string // address; "": none
+	source source
+	name   string // name in the mesh
+	state  string // this node's state folder
+	log    *slog.Logger
+	rights rights  // the rights that it kept at the start
+	loaded *loaded // owned by reloadLoop once run has begun
+	hup    <-chan os.Signal
 
 	lists     *announce.Store
 	announced *announced                // in use; owned like loaded

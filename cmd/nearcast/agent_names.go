@@ -17,8 +17,9 @@ import (
 	"github.com/nearcast/nearcast/healthmesh/announce"
 )
 
-// announceFlags adds the flags that say where an agent gets its names.
-func (s *source) announceFlags(cmd *cobra.Command) {
+// agentFlags adds the flags that only agents have.
+func (s *source) agentFlags(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&s.healthz, "healthz", "", "address on which the agent answers GET /healthz, for the probes of Kubernetes")
 	cmd.Flags().StringVar(&s.externalDNS, "external-dns", "", "announce the names of external-dns. This is the local address of its webhook provider, usually 127.0.0.1:8888")
 	cmd.Flags().StringVar(&s.namesFile, "announce", "", "announce the names in this file, and watch it")
 	cmd.MarkFlagsMutuallyExclusive("external-dns", "announce")
@@ -114,7 +115,7 @@ func (a *agentProcess) listen(names *announce.Source) (all localServers, err err
 	for _, s := range []struct {
 		flag, addr string
 		handler    http.Handler
-	}{{"--external-dns", a.source.externalDNS, names.Webhook()}, {"--healthz", a.healthz, probes}} {
+	}{{"--external-dns", a.source.externalDNS, names.Webhook()}, {"--healthz", a.source.healthz, probes}} {
 		if s.addr == "" {
 			continue
 		}

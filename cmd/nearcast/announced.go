@@ -53,8 +53,12 @@ func (l *loaded) admit(lists announce.Lists, prev *announced, now time.Time) *an
 			configured[region.Name] = r.list
 		}
 	}
-	orphans := configured.Orphans(now, func(name string) bool {
-		return slices.ContainsFunc(a.regions, func(r announcedRegion) bool { return r.own.Has(name) })
+	orphans := configured.Orphans(now, func(region string, removed announce.Record) bool {
+		if slices.ContainsFunc(a.regions, func(r announcedRegion) bool { return r.own.Has(removed.Name) }) {
+			return false
+		}
+		_, allowed := l.Set.Gate(region).Admit(announcement(removed))
+		return allowed
 	})
 	for i, region := range l.Set.Regions {
 		var names []string

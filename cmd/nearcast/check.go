@@ -41,7 +41,7 @@ addresses are free, because a running node may use them.`,
 	}
 	from.flags(cmd)
 	cmd.Flags().StringVar(&from.agent, "region", "", "check an agent of this region (default: a director)")
-	from.announceFlags(cmd)
+	from.agentFlags(cmd)
 	for _, flag := range from.directorFlags(cmd) {
 		cmd.MarkFlagsMutuallyExclusive("region", flag)
 	}

@@ -36,6 +36,7 @@ type source struct {
 	// An agent gets the names that it announces from one of these.
 	externalDNS string // the address for the webhook
 	namesFile   string
+	healthz     string // the address for probes; "": none
 }
 
 func (s source) announces() bool { return s.externalDNS != "" || s.namesFile != "" }

@@ -179,14 +179,13 @@ groups:
 
       - alert: NearcastAgentLost
         expr: |
-          min by (job, region) (nearcast_mesh_lost_members{role="agent"}) > 0
-          and on (job, region) nearcast_evidence_age_seconds < 60
+          max by (job, region) (nearcast_mesh_lost_members{role="agent"} and on (job, instance, region) nearcast_evidence_age_seconds < 60) > 0
           unless on (job, region) nearcast_region_state{state=~"drained|pinned-down"} == 1
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.region }} lost {{ $value }} of its agents"
-          description: "Users are served, because another agent of the region still reports. Start the lost agent again."
+          description: "Users are served, because reports of the region still arrive. Start the lost agent again. If it runs, it cannot reach one of the directors."
           runbook_url: https://github.com/nearcast/nearcast/blob/main/docs/OPERATING.md#nearcastagentlost
 
       - alert: NearcastReloadRefused

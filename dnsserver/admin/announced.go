@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -44,7 +45,7 @@ func SomeNames(names []string) string {
 	if more := len(names) - namedNames; more > 0 {
 		return fmt.Sprintf("%s and %d more", strings.Join(names[:namedNames], ", "), more)
 	}
-	return strings.Join(names, ", ")
+	return cmp.Or(strings.Join(names, ", "), "no name")
 }
 
 // warnings says which names need an operator. a can be nil.
@@ -150,8 +151,9 @@ func (a *Announced) removable(q Removal) (names []string, err error) {
 			names = append(names, name)
 		}
 	}
-	if names == nil {
-		return nil, fmt.Errorf(`nothing was removed: "nearcast accept" lists no name of the region %q`, q.Region)
+	// A region can have removed addresses of names that others still serve. They go, too, although nothing lists them.
+	if q.Region != "" && !slices.ContainsFunc(a.Lists, func(l AnnouncedList) bool { return l.Region == q.Region }) {
+		return nil, fmt.Errorf(`nothing was removed: the region %q has announced no names`, q.Region)
 	}
 	slices.Sort(names)
 	return slices.Compact(names), nil

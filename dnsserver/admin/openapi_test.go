@@ -374,7 +374,7 @@ func TestExamplesOfThePage(t *testing.T) {
 	s.o.Reload = func(context.Context, Caller) error { return nil }
 	s.o.AcceptGeo = s.o.Reload
 	s.o.Announced = func() *Announced {
-		return &Announced{Orphans: []announce.Orphan{{Name: "shop.apps.geo.example.com", Region: "eu-west"}}}
+		return &Announced{Lists: []AnnouncedList{}, Problems: []string{}, Orphans: []announce.Orphan{{Name: "shop.apps.geo.example.com", Region: "eu-west"}}}
 	}
 	s.o.Confirm = func(context.Context, []string, string) error { return nil }
 	var mu sync.Mutex

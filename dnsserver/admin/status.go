@@ -115,10 +115,13 @@ func makeStatus(node string, s *steer.Snapshot, v *view.View, transferred []dnss
 	}
 	for _, g := range v.Gone {
 		if g.Role == "director" && !g.Left && g.Refused == "" && !v.Isolated { // an isolated director has lost all others, although they may work
-			st.Warnings = append(st.Warnings, "the other nodes have lost the director "+g.Name+"; if it does not run, start it. If it runs, restart it, or look at its network")
+			st.Warnings = append(st.Warnings, "the other nodes have lost the director "+g.Name+"; if it does not run, start it. If it runs, look at its firewall and its log")
 		}
 	}
 	st.Warnings = append(st.Warnings, refusals(v)...)
+	if names := relayedAgents(s.Set.Regions, v, now); names != nil && len(v.Members) > 1 {
+		st.Warnings = append(st.Warnings, "these agents do not reach this director, so it gets their reports only from other nodes: "+SomeNames(names)+"; look at its firewall, and at mesh.connect. Their logs say more")
+	}
 	st.Warnings = append(st.Warnings, differences(node, v)...)
 	for _, names := range v.SharedKeys() {
 		st.Warnings = append(st.Warnings, strings.Join(names, ", ")+" have the same private key (mesh.identity); give each node a key of its own: nearcast keygen agent")
@@ -139,6 +142,32 @@ func makeStatus(node string, s *steer.Snapshot, v *view.View, transferred []dnss
 const overloaded = 1.2
 
 const namedNodes = 5 // nodes that a warning names
+
+// relayedAfter is how long an agent must be gone before its reports prove that it still runs. It is longer than a lease.
+const relayedAfter = 15 * time.Second
+
+// relayedAgents returns the agents that still report, although they are no members for this director.
+func relayedAgents(regions []zones.Region, v *view.View, now time.Time) (names []string) {
+	reaches := map[view.AgentKey]bool{}
+	for _, m := range v.Members {
+		reaches[view.AgentKey{Region: m.Region, Name: m.Name}] = true
+	}
+	for _, g := range v.Gone {
+		if now.Sub(g.Since) < relayedAfter || g.Left || g.Refused != "" {
+			reaches[view.AgentKey{Region: g.Region, Name: g.Name}] = true
+		}
+	}
+	for _, region := range regions {
+		if r := v.Regions[region.Name]; r != nil {
+			for _, name := range r.Agents {
+				if !reaches[view.AgentKey{Region: region.Name, Name: name}] {
+					names = append(names, region.Name+"/"+name)
+				}
+			}
+		}
+	}
+	return names
+}
 
 // refusals warns of nodes that run and are refused, and says what to do.
 func refusals(v *view.View) (warnings []string) {

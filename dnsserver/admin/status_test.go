@@ -145,6 +145,27 @@ func TestRefusedNodes(t *testing.T) {
 	}
 }
 
+// An agent whose stream to this director is blocked still reports by way of another director.
+func TestRelayedAgents(t *testing.T) {
+	s, v := snapshot(t)
+	agent, now := view.Member{Name: "agent", Role: "agent", Region: "us-east"}, time.Now()
+	for name, c := range map[string]struct {
+		member view.Member
+		gone   []view.Gone
+		warns  bool
+	}{
+		"a member":        {member: agent},
+		"just killed":     {gone: []view.Gone{{Member: agent, Since: now}}},
+		"cut off":         {gone: []view.Gone{{Member: agent, Since: now.Add(-relayedAfter)}}, warns: true},
+		"never connected": {warns: true},
+	} {
+		st := makeStatus("ns1", s, &view.View{Regions: v.Regions, Members: []view.Member{{Name: "ns1"}, c.member}, Gone: c.gone}, nil, now)
+		if strings.Contains(strings.Join(st.Warnings, "\n"), "only from other nodes: us-east/agent;") != c.warns {
+			t.Errorf("%s: %q", name, st.Warnings)
+		}
+	}
+}
+
 // The status says why not all files on disk are in use.
 func TestRefusedReloadInTheStatus(t *testing.T) {
 	s, _ := newServer(t, "")

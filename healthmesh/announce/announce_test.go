@@ -1,6 +1,7 @@
 package announce
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
 	"os"
@@ -47,7 +48,7 @@ func send(t *testing.T, from, to *Store, region string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	to.Merge(l)
+	to.Merge(l, to.node != "d")
 }
 
 func TestLargeRemovalsWait(t *testing.T) {
@@ -75,7 +76,7 @@ func TestOrphans(t *testing.T) {
 		send(t, s, director, region)
 	}
 	orphans := func(after time.Duration) string {
-		return fmt.Sprint(director.Lists().Orphans(noon.Add(after), func(name string) bool { return name == "n001" }))
+		return fmt.Sprint(director.Lists().Orphans(noon.Add(after), func(_ string, r Record) bool { return r.Name != "n001" }))
 	}
 	if got := orphans(OrphanTime + time.Minute); got != "[{n000 eu 2030-01-02 13:00:00 +0000 UTC}]" {
 		t.Errorf("the region that removed it last must keep it for a day: %s", got)
@@ -111,6 +112,62 @@ func TestOldListsLose(t *testing.T) {
 	}
 	if _, err := Open("", "c", slog.Default()).Announce("eu", nil); err != ErrNotCurrent {
 		t.Errorf("before it reached a director: %v", err)
+	}
+}
+
+// All nodes have lost their disks, and the region has begun to count again. Then a director comes back from a backup.
+func TestAListFromABackupLoses(t *testing.T) {
+	backup, a, b := agentStore("a", noon), agentStore("a", noon.Add(time.Hour)), agentStore("b", noon.Add(time.Hour))
+	for i := range 5 {
+		announce(t, backup, "eu", names(0, i+1))
+	}
+	announce(t, a, "eu", names(7, 8))
+	send(t, a, b, "eu")
+	send(t, backup, b, "eu")
+	if l := b.Lists()["eu"]; l.Version.Number != 6 || !slices.EqualFunc(l.Live(), names(7, 8), Record.Equal) {
+		t.Errorf("%+v", l)
+	}
+}
+
+func TestARegionConfirmsAllThatItRemoved(t *testing.T) {
+	a, director := agentStore("a", noon), agentStore("d", noon)
+	announce(t, a, "eu", names(0, 3))
+	announce(t, a, "eu", names(0, 1))
+	send(t, a, director, "eu")
+	if err := director.Confirm(nil, "eu"); err != nil || len(director.Lists()["eu"].Records) != 1 || director.Lists()["eu"].By != "a" {
+		t.Errorf("%v %+v", err, director.Lists()["eu"])
+	}
+}
+
+func TestATimeInTheFutureWinsNoOrphan(t *testing.T) {
+	director := agentStore("d", noon)
+	for region, now := range map[string]time.Time{"us": noon, "eu": noon.AddDate(1, 0, 0)} {
+		s := agentStore("a", now)
+		announce(t, s, region, names(0, 1))
+		announce(t, s, region, nil)
+		send(t, s, director, region)
+	}
+	if got := director.Lists().Orphans(noon, func(string, Record) bool { return true }); len(got) != 1 || got[0].Region != "us" {
+		t.Error(got)
+	}
+}
+
+// An agent that was stopped for long has an old file.
+func TestAnOldFileWaitsForATouch(t *testing.T) {
+	a, b, log, path := agentStore("a", noon), agentStore("b", noon), new(testhelp.Log), filepath.Join(t.TempDir(), "names.yaml")
+	announce(t, a, "eu", names(0, 3))
+	send(t, a, b, "eu")
+	if err := os.WriteFile(path, []byte("[{name: old, addresses: [192.0.2.1]}]"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	source := &Source{Store: b, Region: "eu", Log: log.Logger(), Admit: func(r []Record) ([]Record, []string) { return r, nil }}
+	for _, c := range []struct {
+		modified time.Duration
+		names    int
+	}{{-time.Hour, 3}, {-time.Hour, 3}, {time.Hour, 1}} {
+		if err := errors.Join(os.Chtimes(path, noon, noon.Add(c.modified)), source.AnnounceFile(path)); err != nil || len(b.Lists()["eu"].Live()) != c.names || log.Count("touch it") != 1 {
+			t.Errorf("%+v: %v %+v\n%s", c, err, b.Lists()["eu"], log)
+		}
 	}
 }
 
@@ -171,7 +228,7 @@ func FuzzDecode(f *testing.F) {
 			return
 		}
 		s := agentStore("b", noon)
-		s.Merge(l)
+		s.Merge(l, true)
 		if announce(t, s, l.Region, names(7, 9)); !s.Lists()[l.Region].Version.After(l.Version) {
 			t.Error("the list cannot be replaced")
 		}

@@ -6,8 +6,10 @@ import (
 	"fmt"
 	"io"
 	"net/netip"
+	"os"
 	"slices"
 	"strings"
+	"time"
 
 	"go.yaml.in/yaml/v3"
 
@@ -93,18 +95,31 @@ func parseFile(text []byte) (records []Record, err error) {
 // canonical returns a name as records have it.
 func canonical(name string) string { return strings.ToLower(strings.TrimSuffix(name, ".")) }
 
-// AnnounceFile makes the names in a file the list of the region. It does nothing if they are the same as in the last call: another agent of the region may have a newer
-// file. One goroutine at a time may call it.
+// AnnounceFile makes the names in a file the list of the region. Another agent of the region may have a newer file. So it does nothing if neither the file nor
+// its allowed names have changed since the last call. One goroutine at a time may call it.
 func (s *Source) AnnounceFile(path string) error {
+	var modified time.Time
+	if info, err := os.Stat(path); err == nil { // otherwise ReadFile says what is wrong
+		modified = info.ModTime()
+	}
 	records, err := ReadFile(path)
 	if err != nil {
 		return fmt.Errorf("%w. The names stay as they are", err)
 	}
-	records, problems := s.admit(records, s.Store.Lists().Of(s.Region).Live())
+	list := s.Store.Lists().Of(s.Region)
+	records, problems := s.admit(records, list.Live())
 	s.logProblems(problems)
-	if s.file != nil && slices.EqualFunc(records, s.file, Record.Equal) {
+	isFirst := s.modified.IsZero()
+	if modified.Equal(s.modified) && slices.EqualFunc(records, s.file, Record.Equal) {
 		return nil
 	}
-	s.file = append([]Record{}, records...)
+	s.file, s.modified = records, modified
+	if isFirst && list.By != s.Store.node && list.Time.After(modified) {
+		if !slices.EqualFunc(records, list.Live(), Record.Equal) {
+			s.Log.Warn("the file is not announced, because another agent has announced other names after it was written. Copy the file of that agent. To announce this file, touch it",
+				"file", path, "agent", list.By)
+		}
+		return nil
+	}
 	return s.write(func([]Record) []Record { return records })
 }

@@ -74,13 +74,17 @@ func (v Version) After(o Version) bool {
 type List struct {
 	Version Version   `json:"-"`
 	Region  string    `json:"region"`
-	By      string    `json:"by"` // the node that wrote it
+	By      string    `json:"by"` // the agent that wrote its live records
 	Time    time.Time `json:"time"`
 	History []uint64  `json:"history"` // the sums of the last lists that this one was made from, the newest last
 	Records []Record  `json:"records"` // sorted by name and type
 
 	encoded []byte
+	local   bool // this process has written it
 }
+
+// IsLocal tells if this process has written the list.
+func (l *List) IsLocal() bool { return l.local }
 
 // Lists are the lists of all regions that have one, by region. They are immutable.
 type Lists map[string]*List
@@ -101,7 +105,7 @@ func (l *List) Live() []Record {
 // next returns the list that follows l.
 func (l *List) next(records []Record, by string, now time.Time) (*List, error) {
 	slices.SortFunc(records, compareRecords)
-	next := &List{Region: l.Region, By: by, Time: now.UTC().Truncate(time.Second), Records: records}
+	next := &List{Region: l.Region, By: by, Time: now.UTC().Truncate(time.Second), Records: records, local: true}
 	next.History = append(slices.Clone(l.History[max(len(l.History)+1-maxHistory, 0):]), l.Version.Sum)
 	text, err := json.Marshal(next)
 	if err != nil {

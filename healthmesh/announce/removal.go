@@ -16,6 +16,9 @@ const (
 	fewNames   = 10
 )
 
+// maxClockError is how far the clocks of directors may differ.
+const maxClockError = time.Hour
+
 // replace returns the records of the list after its source has changed. wanted are all records of the source. unconfirmed is the number of names that this change
 // removes in vain.
 func (l *List) replace(wanted []Record, now time.Time) (records []Record, unconfirmed int) {
@@ -66,13 +69,17 @@ type Orphan struct {
 	Until  time.Time `json:"until"`  // when directors stop serving it
 }
 
-// Orphans returns the orphans, sorted by name. serves tells if a region serves a name: it announces the name, and the zone allows it.
-func (all Lists) Orphans(now time.Time, serves func(name string) bool) []Orphan {
-	last := map[string]Orphan{}
+// Orphans returns the orphans, sorted by name. keeps tells if a removed record can be an orphan: the zone allows it, and no region serves its name.
+func (all Lists) Orphans(now time.Time, keeps func(region string, r Record) bool) []Orphan {
+	last, ranks := map[string]Orphan{}, map[string]int64{}
 	for _, region := range slices.Sorted(maps.Keys(all)) {
 		for _, r := range all[region].Records {
-			if r.Removed != 0 && now.Before(r.expires()) && r.expires().After(last[r.Name].Until) && !serves(r.Name) {
-				last[r.Name] = Orphan{r.Name, region, r.expires().UTC()}
+			rank := r.Removed
+			if rank > now.Add(maxClockError).Unix() {
+				rank = 1 // a false time must not win against all true ones
+			}
+			if rank > ranks[r.Name] && now.Before(r.expires()) && keeps(region, r) {
+				last[r.Name], ranks[r.Name] = Orphan{r.Name, region, r.expires().UTC()}, rank
 			}
 		}
 	}
@@ -89,10 +96,10 @@ func (l *List) Unconfirmed() (names []string) {
 	return slices.Compact(names)
 }
 
-// confirm returns the records of the list after an operator has confirmed the removal of some names. If region is not "", the unconfirmed names of other regions stay.
-// Their older addresses go anyway: otherwise the name would get these as an orphan.
+// confirm returns the records of the list after an operator has confirmed the removal of some names, or of all that a region has removed.
+// Older addresses of these names in other regions go, too: otherwise the name would get these as an orphan.
 func (l *List) confirm(names map[string]bool, region string) []Record {
 	return slices.DeleteFunc(slices.Clone(l.Records), func(r Record) bool {
-		return names[r.Name] && (r.Removed != 0 || r.Unconfirmed && (region == "" || region == l.Region))
+		return region == l.Region && !r.IsLive() || names[r.Name] && (r.Removed != 0 || r.Unconfirmed && region == "")
 	})
 }

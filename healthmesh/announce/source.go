@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"time"
 )
 
 // maxProblems is how many problems the log has for one change of a source.
@@ -23,7 +24,9 @@ type Source struct {
 	mu     sync.Mutex
 	logged map[string]bool // guarded by mu: the problems of the last admit
 
-	file []Record // owned by AnnounceFile: what the file said last; nil before it was read
+	// AnnounceFile owns these.
+	file     []Record  // what the file said last
+	modified time.Time // of the file; zero before it was read
 }
 
 // admit returns the allowed parts of some records, sorted, and logs new problems. The names that are announced already come first: a new name must not push them out.

@@ -36,7 +36,6 @@ type Store struct {
 
 	mu      sync.Mutex       // for changes of lists
 	clock   func() time.Time // guarded by mu: the time of the directors; nil until the store is up to date
-	own     *List            // guarded by mu: the last list that this agent wrote
 	current chan struct{}    // closed when clock is set
 }
 
@@ -92,34 +91,42 @@ func (s *Store) SetCurrent(now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.clock == nil {
-		at := time.Now()
-		s.clock = func() time.Time { return now.Add(time.Since(at)) }
 		close(s.current)
 	}
+	at := time.Now()
+	s.clock = func() time.Time { return now.Add(time.Since(at)) }
 }
 
-// Merge takes a list of another node if it is newer. If it replaces a change of this agent that the other node did not know, Merge makes this change again.
-func (s *Store) Merge(l *List) {
+// Merge takes a list of another node if it is newer. own tells if this node is an agent of the list's region. Such an agent makes a change again that the list undoes.
+func (s *Store) Merge(l *List, own bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !l.Version.After(s.Lists().Of(l.Region).Version) {
+	old := s.Lists().Of(l.Region)
+	if !l.Version.After(old.Version) {
 		return
 	}
 	s.put(l)
-	own := s.own
-	if own == nil || own.Region != l.Region {
+	if !own || s.clock == nil || !l.undoes(old, s.clock()) {
 		return
 	}
-	s.own = nil
-	// An agent that was cut off for long may find many newer versions. Then its source knows better than an old change.
-	if isLost := !slices.Contains(l.History, own.Version.Sum); isLost && (l.Version.Number-own.Version.Number < maxHistory || s.clock().Sub(own.Time) < redoTime) {
-		if _, err := s.replace(l, own.Live()); err != nil {
-			s.log.Error("another node has replaced a change of the announced names, and it cannot be made again", "error", err)
-		}
+	if _, err := s.replace(l, old.Live()); err != nil {
+		s.log.Error("another node has replaced a change of the announced names, and it cannot be made again", "error", err)
 	}
 }
 
-// redoTime is how long an agent makes a change again if the history is too short to tell if it was lost.
+// undoes tells if l lacks a change that the list before it had, and that is still wanted.
+func (l *List) undoes(old *List, now time.Time) bool {
+	switch {
+	case slices.Contains(l.History, old.Version.Sum):
+		return false
+	case old.Time.Sub(l.Time) > redoTime: // l comes from a backup, and the region has begun to count again since
+		return true
+	}
+	// An agent that was cut off for long may find many newer versions. Then its source knows better than an old change.
+	return old.local && (l.Version.Number-old.Version.Number < maxHistory || now.Sub(old.Time) < redoTime)
+}
+
+// redoTime is how far apart the times of two lists must be to tell which one is older. It is needed only if their histories do not tell.
 const redoTime = time.Minute
 
 // put puts a list in use. The caller has mu.
@@ -157,13 +164,13 @@ func (s *Store) replace(base *List, wanted []Record) (unconfirmed int, err error
 	if err != nil {
 		return 0, err
 	}
-	s.own = next
 	s.put(next)
 	poke(s.written)
 	return unconfirmed, nil
 }
 
-// Confirm removes names that sources have removed, but that are still served. It is for directors. If region is not "", the unconfirmed names of other regions stay.
+// Confirm removes names that sources have removed, but that are still served. It is for directors. If region is not "", all removed names of this
+// region go, and the unconfirmed names of other regions stay.
 func (s *Store) Confirm(names []string, region string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -176,7 +183,7 @@ func (s *Store) Confirm(names []string, region string) error {
 		if len(records) == len(l.Records) {
 			continue
 		}
-		next, err := l.next(records, s.node, time.Now())
+		next, err := l.next(records, l.By, l.Time) // the live names are still those of this agent, from this time
 		if err != nil {
 			return err
 		}
