@@ -13,7 +13,7 @@ import (
 	"github.com/nearcast/nearcast/zones"
 )
 
-// A BatchContext has the data that all queries of a batch share. It does not change during the batch.
+// A BatchContext has the data that all queries of a batch share. Only accepted changes during the batch.
 type BatchContext struct {
 	Snapshot *steer.Snapshot
 	Settings *Settings
@@ -22,6 +22,11 @@ type BatchContext struct {
 	Limiter  *limiter                           // nil: no rate limit
 	Journals journals                           // recent changes of the zones, by name
 	Notified func(zone string, from netip.Addr) // called for zones with a newer version at their primaries; may be nil
+
+	challenges    challengeNames // nil: there are none
+	refusedUpdate func(*update)  // called for updates with a valid signature that are refused; may be nil
+	// accepted is set by Answer if it has accepted an update. The caller must finish it, and send the reply.
+	accepted *update
 
 	tick int64 // Now in the form of the snapshot's record of answers; 0: answers are not recorded
 }
@@ -41,7 +46,7 @@ const (
 )
 
 // Answer answers a query. It appends the reply to the query q from source to out, and returns the result. It returns
-// nil if the packet gets no reply: it is no query, or its client is over the rate limit. All transports use this
+// nil if the packet gets no reply: it is no query, its client is over the rate limit, or it is an update whose reply comes later. All transports use this
 // function, except for transfers of zones, which have many messages (tcpListener.transfer). meter may be nil.
 //
 // Plain queries use the fast way. It reads the packet in place and copies packed records. It needs no lock and no

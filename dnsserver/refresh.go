@@ -122,10 +122,11 @@ type zoneRefresher struct {
 
 // A feed controls the goroutine of a zone.
 type feed struct {
-	rule *fedRule // its current rule
-	stop context.CancelFunc
-	wake chan netip.Addr // of capacity 1: ask the primaries now, the one at this address first
-	err  error           // of the last round; guarded by zoneRefresher.mu
+	rule    *fedRule // its current rule
+	stop    context.CancelFunc
+	wake    chan netip.Addr // of capacity 1: ask the primaries now, the one at this address first
+	updated chan following  // from updates that a primary has taken
+	err     error           // of the last round; guarded by zoneRefresher.mu
 }
 
 func newZoneRefresher(s *Server) *zoneRefresher {
@@ -149,6 +150,32 @@ func (f *zoneRefresher) notified(zone string, from netip.Addr) {
 	defer f.mu.Unlock()
 	if one := f.feeds[zone]; one != nil {
 		one.ask(from)
+	}
+}
+
+// A following is an update that waits until the copy of its zone has it.
+type following struct {
+	primary netip.Addr // that took it
+	done    chan struct{}
+}
+
+// follow gets the newest version of a zone from a primary. It waits until the version is in use, or until the limit is over.
+func (f *zoneRefresher) follow(zone string, primary netip.Addr, limit time.Duration) {
+	f.mu.Lock()
+	one := f.feeds[zone]
+	f.mu.Unlock()
+	if one == nil {
+		return
+	}
+	u := following{primary, make(chan struct{})}
+	select {
+	case one.updated <- u:
+	default:
+		return // the feed hangs, and will ask when it can
+	}
+	select {
+	case <-u.done:
+	case <-time.After(limit):
 	}
 }
 
@@ -189,29 +216,38 @@ func (f *zoneRefresher) run(ctx context.Context) {
 				continue
 			}
 			each, stop := context.WithCancel(ctx)
-			one := &feed{rule: rule, stop: stop, wake: make(chan netip.Addr, 1)}
+			one := &feed{rule: rule, stop: stop, wake: make(chan netip.Addr, 1), updated: make(chan following, maxUpdates)}
 			f.feeds[zone] = one
 			wait := rand.N(min(time.Duration(fresh)*startPace, startTime))
-			running.Go(func() { f.feed(each, zone, one.wake, wait) })
+			running.Go(func() { f.feed(each, zone, one, wait) })
 		}
 		f.mu.Unlock()
 	}
 }
 
 // feed updates one zone's copy until ctx ends.
-func (f *zoneRefresher) feed(ctx context.Context, zone string, wake <-chan netip.Addr, wait time.Duration) {
+func (f *zoneRefresher) feed(ctx context.Context, zone string, one *feed, wait time.Duration) {
 	failures, asked := 0, time.Time{}
 	for {
 		var first netip.Addr
+		var updates []following
 		select {
 		case <-ctx.Done():
 			return
-		case first = <-wake:
+		case u := <-one.updated:
+			first, updates = u.primary, append(updates, u)
+		case first = <-one.wake:
 			pauseFor(ctx, minTimer-time.Since(asked)) // anyone can forge a NOTIFY
 		case <-time.After(wait):
 		}
+		for range len(one.updated) {
+			updates = append(updates, <-one.updated)
+		}
 		asked = time.Now()
 		err := f.refresh(ctx, zone, first)
+		for _, u := range updates {
+			close(u.done)
+		}
 		if ctx.Err() != nil {
 			return
 		}
@@ -291,10 +327,8 @@ func (s *Server) Transferred() []TransferredZone {
 
 // zone returns the zone in use, nil if it has no records.
 func (f *zoneRefresher) zone(name string) *zones.Zone {
-	var wire [maxName]byte
-	n := wireName(wire[:], name)
-	z := f.s.o.Snapshot().Set.Find(wire[:n]).Zone
-	if z == nil || len(z.Wire) != n || z.Absent != "" {
+	z := find(f.s.o.Snapshot().Set, name).Zone
+	if z == nil || z.Name != name || z.Absent != "" {
 		return nil
 	}
 	return z

@@ -3,6 +3,7 @@ package dnsserver
 import (
 	"encoding/binary"
 	"net/netip"
+	"slices"
 
 	"github.com/miekg/dns"
 
@@ -13,8 +14,15 @@ import (
 // slow answers all queries that the fast way does not: broken and unusual packets, other classes and opcodes, and
 // aliases that must be followed. It uses the same lookups as the fast way, but makes the records of a reply with miekg/dns, and packs them.
 func slow(out, q []byte, source netip.Addr, t Transport, b *BatchContext, meter *Meter) []byte {
-	req := newRequest(q, source, t, b, meter)
+	own := b
+	if isUpdate(q) { // its reply may come after the caller has reused both
+		q, own = slices.Clone(q), new(*b)
+	}
+	req := newRequest(q, source, t, own, meter)
 	zone := req.answer()
+	if b.accepted = req.accepted; req.accepted != nil {
+		return nil
+	}
 	if req.parts != nil { // this function sends a single message, but a transfer has many
 		req.refuse(notForIt)
 	}
@@ -78,6 +86,8 @@ type request struct {
 	parts   [][]dns.RR // the records of a transfer, which are sent in many messages
 	streams bool       // the first of these messages has been sent
 
+	accepted *update // nil unless the request is an update that has no reply yet
+
 	traced bool    // for an explanation: keep the visits
 	visits []visit // the name in the question, and the targets of aliases
 }
@@ -90,7 +100,7 @@ func (req *request) answer() *zones.Zone {
 	req.reply.Opcode = int(q[2]&maskOpcode) >> 3
 	req.reply.RecursionDesired = q[2]&flagRD != 0
 	req.reply.CheckingDisabled = q[3]&flagCD != 0
-	known := req.reply.Opcode == dns.OpcodeQuery || req.reply.Opcode == dns.OpcodeNotify
+	known := req.reply.Opcode == dns.OpcodeQuery || req.reply.Opcode == dns.OpcodeNotify || req.reply.Opcode == dns.OpcodeUpdate
 	if !known || req.broken {
 		req.tsig = nil // do not check the signature, because the query fails anyway
 	}
@@ -109,6 +119,8 @@ func (req *request) answer() *zones.Zone {
 		if len(req.v.cookie) > clientCookie && !req.v.validCookie {
 			req.reply.Rcode = dns.RcodeBadCookie
 		}
+	case req.reply.Opcode == dns.OpcodeUpdate:
+		return req.update()
 	case req.reply.Opcode == dns.OpcodeNotify && req.v.qtype == dns.TypeSOA && req.class == dns.ClassINET:
 		return req.notified()
 	case req.reply.Opcode == dns.OpcodeNotify:

@@ -36,6 +36,9 @@ func (r *result) resolve(b *BatchContext, name []byte, v *query, source netip.Ad
 	if v.qtype == dns.TypeDS && m.Kind == zones.Exact && m.Zone.Above.Zone != nil && len(name) == len(m.Zone.Wire) {
 		m = m.Zone.Above // the parent zone has the DS (RFC 4035, section 3.1.4.1)
 	}
+	if b.challenges != nil {
+		m = b.challenges.match(name, m, b.Settings)
+	}
 	r.zone, r.aa = m.Zone, true
 	switch m.Kind {
 	case zones.NotAuth:

@@ -18,6 +18,9 @@ import (
 	"syscall"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
+	"github.com/nearcast/nearcast/healthmesh/health"
 	"github.com/nearcast/nearcast/healthmesh/view"
 	"github.com/nearcast/nearcast/internal/loglimit"
 	"github.com/nearcast/nearcast/internal/udpbuffer"
@@ -49,6 +52,10 @@ type Options struct {
 	Install func(ctx context.Context, zone, text string) error
 	// Expire takes a zone out of service because its copy has expired. It may be nil if no zone has primaries.
 	Expire func(ctx context.Context, zone string) error
+	// Challenges are the records for certificate authorities that the server answers with; nil: none.
+	Challenges *Challenges
+	// Challenge changes them at all directors. It returns when all serve the result, or after the limit. It may be nil if no zone takes challenges.
+	Challenge func(changes []health.ChallengeChange, limit time.Duration) error
 	// Sockets of an earlier process. Listen uses those that have an address in Listen or ListenTLS, and closes the others.
 	Inherited []*os.File
 	// Alive is called at least once in Watchdog while all UDP workers work. It may be nil if Watchdog is 0.
@@ -71,12 +78,16 @@ type Server struct {
 	dropped  [causes]atomic.Uint64
 	panics   *loglimit.Limiter
 
-	journals  atomic.Pointer[journals] // of the snapshot's set; only Reloaded changes it
-	notifier  *notifier
-	refresher *zoneRefresher
-	transfers *keyedSemaphore // outgoing transfers in progress
-	computing chan struct{}   // has a place for each TLS handshake that is using a core
-	tcpMeters [4]lockedMeter  // connections come and go, so they share a few meters
+	journals      atomic.Pointer[journals] // of the snapshot's set; only Reloaded changes it
+	notifier      *notifier
+	refresher     *zoneRefresher
+	transfers     *keyedSemaphore     // outgoing transfers in progress
+	computing     chan struct{}       // has a place for each TLS handshake that is using a core
+	updates       *semaphore.Weighted // that wait for other servers
+	updating      sync.WaitGroup      // those of them that came over UDP
+	updateLog     *loglimit.Limiter
+	refusedUpdate func(*update)  // made once
+	tcpMeters     [4]lockedMeter // connections come and go, so they share a few meters
 }
 
 type lockedMeter struct {
@@ -108,6 +119,8 @@ func Listen(o Options) (*Server, error) {
 	s := &Server{o: o, panics: loglimit.New(o.Log, maxPanics), limiter: newLimiter(), transfers: newKeyedSemaphore(maxTransfers, maxTransfersOf)}
 	s.notifier, s.refresher = newNotifier(s), newZoneRefresher(s)
 	s.notified = s.refresher.notified
+	s.updates, s.updateLog = semaphore.NewWeighted(maxUpdates), loglimit.New(o.Log, maxUpdateLines)
+	s.refusedUpdate = func(u *update) { s.logUpdate(u, u.reply.Rcode, "") }
 	s.journals.Store(&journals{})
 	s.computing = make(chan struct{}, maxHandshakes())
 	s.tls = &tls.Config{
@@ -158,7 +171,7 @@ func (s *Server) newBatch() BatchContext {
 	snapshot, now := s.o.Snapshot(), time.Now()
 	return BatchContext{
 		Snapshot: snapshot, Settings: settingsOf(snapshot), View: s.o.View, Now: now, tick: snapshot.Tick(now),
-		Limiter: s.limiter, Journals: *s.journals.Load(), Notified: s.notified,
+		Limiter: s.limiter, Journals: *s.journals.Load(), Notified: s.notified, challenges: s.o.Challenges.current(), refusedUpdate: s.refusedUpdate,
 	}
 }
 
@@ -308,6 +321,7 @@ func (s *Server) Serve(ctx context.Context) error {
 	running.Wait()
 	stop()
 	workers.Wait()
+	s.updating.Wait()
 	return s.Close()
 }
 

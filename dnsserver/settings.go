@@ -102,6 +102,7 @@ type Settings struct {
 	exempt       *bart.Lite
 	keys         map[string]*key          // by name
 	transfers    map[string]*transferRule // by zone
+	challenges   map[string][]*key        // the keys that may change challenges, by zone; only zones that have some
 	fed          map[string]*fedRule      // zones that have primaries
 	cert         *tls.Certificate         // nil: none
 	files        []string
@@ -199,9 +200,12 @@ func (s *Settings) With(zones []ZoneConfig, report Reporter) *Settings {
 }
 
 func (s *Settings) zones(zones []ZoneConfig, report Reporter) {
-	s.transfers, s.fed = map[string]*transferRule{}, map[string]*fedRule{}
+	s.transfers, s.fed, s.challenges = map[string]*transferRule{}, map[string]*fedRule{}, map[string][]*key{}
 	for _, z := range zones {
 		s.transfers[z.Name] = compileTransfer(z, s.keys, report)
+		if keys := namedKeys(z.Key+".challenges.keys", z.Challenges.Keys, s.keys, report); keys != nil {
+			s.challenges[z.Name] = keys
+		}
 		if len(z.Primaries) > 0 {
 			s.fed[z.Name] = compilePrimaries(z, s.keys, report)
 		}

@@ -212,9 +212,6 @@ func (l *tcpListener) serve(c *tcpConn) {
 			if l.send(c, out) != nil || l.transfer(c, q, &batch, meter) != nil {
 				return
 			}
-			if _, err := in.Discard(len(q)); err != nil {
-				return
-			}
 			out = empty(out)
 			continue
 		}
@@ -222,15 +219,18 @@ func (l *tcpListener) serve(c *tcpConn) {
 		meter.Lock()
 		reply := l.s.answer(append(out, 0, 0), q, c.source, l.t, &batch, &meter.Meter)
 		meter.Unlock()
+		if batch.accepted != nil && l.send(c, out) == nil { // the replies to earlier queries need not wait
+			if update := l.s.finish(batch.accepted); update != nil {
+				reply, start = withLength(update), 0
+			}
+			out = nil
+		}
 		if reply == nil {
 			_ = l.send(c, out) // send the replies to earlier queries; the connection ends in any case
 			return             // a client that sends such data is not a DNS client
 		}
 		out = reply
 		binary.BigEndian.PutUint16(out[start:], uint16(len(out)-start-2))
-		if _, err := in.Discard(len(q)); err != nil {
-			return
-		}
 		if hasQuery(in) && len(out) < maxUnsent {
 			continue
 		}
@@ -270,7 +270,7 @@ func clientPort(conn *net.TCPConn) uint16 {
 	return uint16(a.Port)
 }
 
-// read waits for a query. The query stays in the reader's buffer until it is discarded.
+// read waits for a query. The query is valid until the next call.
 func (l *tcpListener) read(c *tcpConn, in *bufio.Reader) ([]byte, error) {
 	if in.Buffered() == 0 {
 		if err := l.deadline(c, idleTime); err != nil {
@@ -290,14 +290,30 @@ func (l *tcpListener) read(c *tcpConn, in *bufio.Reader) ([]byte, error) {
 		return nil, err
 	}
 	n := int(binary.BigEndian.Uint16(head))
-	if n > maxQuery {
-		l.s.drop(tooLong)
-		return nil, io.ErrShortBuffer
-	}
 	if _, err := in.Discard(2); err != nil {
 		return nil, err
 	}
-	return in.Peek(n)
+	if n > maxQuery {
+		return l.readLong(in, n)
+	}
+	q, err := in.Peek(n)
+	if err == nil {
+		_, err = in.Discard(n) // this reads nothing, so q stays as it is
+	}
+	return q, err
+}
+
+// readLong reads a message that is longer than any query. It must be an update: tools send up to a thousand changes in one.
+func (l *tcpListener) readLong(in *bufio.Reader, n int) ([]byte, error) {
+	if len(l.s.settings().fed) > 0 {
+		if head, err := in.Peek(headerLen); err == nil && isUpdate(head) {
+			q := make([]byte, n)
+			_, err := io.ReadFull(in, q)
+			return q, err
+		}
+	}
+	l.s.drop(tooLong)
+	return nil, io.ErrShortBuffer
 }
 
 // hasQuery tells if the buffer has a whole query.

@@ -22,6 +22,9 @@ type TransferConfig struct {
 	// Names of keys in dns.keys. A request for a transfer must be signed with one of them. Optional, default: no signature
 	// is needed.
 	Keys []string `mapstructure:"keys"`
+	// Names of keys in dns.keys for tools that read the zone and then update it, such as octoDNS. They may transfer the zone from any network, and do not get the steered names. Otherwise such a
+	// tool would try to delete these names. Optional.
+	UpdateKeys []string `mapstructure:"update_keys"`
 	// Secondaries that get a NOTIFY for each new version (RFC 1996), each "address" or "address:port", at most 32. The
 	// director signs the NOTIFY with the first key in transfer.keys, if there is one. Optional.
 	Notify []string `mapstructure:"notify"`
@@ -29,11 +32,12 @@ type TransferConfig struct {
 
 // ZoneConfig has the settings of a zone that concern other servers.
 type ZoneConfig struct {
-	Key       string // path in the file: "zones[0]"
-	Name      string // absolute, lower case
-	File      string // absolute path of the copy, if there are primaries
-	Transfer  TransferConfig
-	Primaries []PrimaryConfig
+	Key        string // path in the file: "zones[0]"
+	Name       string // absolute, lower case
+	File       string // absolute path of the copy, if there are primaries
+	Transfer   TransferConfig
+	Primaries  []PrimaryConfig
+	Challenges ChallengesConfig
 }
 
 // The limits of transfers.
@@ -48,9 +52,10 @@ const (
 
 // transferRule is a compiled TransferConfig.
 type transferRule struct {
-	allow  *bart.Lite // nil: any network
-	keys   []*key     // nil: no signature is needed
-	notify []string   // "address:port"
+	allow      *bart.Lite // nil: any network
+	keys       []*key     // nil: no signature is needed
+	updateKeys []*key     // of tools that update the zone
+	notify     []string   // "address:port"
 }
 
 func compileTransfer(c ZoneConfig, keys map[string]*key, report Reporter) *transferRule {
@@ -59,14 +64,8 @@ func compileTransfer(c ZoneConfig, keys map[string]*key, report Reporter) *trans
 	if c.Transfer.Allow != nil {
 		r.allow = networks(at+".allow", c.Transfer.Allow, report)
 	}
-	for i, name := range c.Transfer.Keys {
-		k := keys[dns.CanonicalName(name)]
-		if k == nil {
-			report(fmt.Sprintf("%s.keys[%d]", at, i), name, "the name of one of dns.keys")
-			continue
-		}
-		r.keys = append(r.keys, k)
-	}
+	r.keys = namedKeys(at+".keys", c.Transfer.Keys, keys, report)
+	r.updateKeys = namedKeys(at+".update_keys", c.Transfer.UpdateKeys, keys, report)
 	if len(c.Transfer.Notify) > maxNotify {
 		report(at+".notify", len(c.Transfer.Notify), fmt.Sprintf("at most %d secondaries", maxNotify))
 	}
@@ -81,12 +80,14 @@ func compileTransfer(c ZoneConfig, keys map[string]*key, report Reporter) *trans
 	return r
 }
 
-// isUsed tells if any server may transfer the zone.
+// isUsed tells if any secondary may transfer the zone.
 func (r *transferRule) isUsed() bool { return r != nil && (r.allow != nil || r.keys != nil) }
 
 // allows tells if the client may transfer the zone.
 func (r *transferRule) allows(c *request) bool {
 	switch {
+	case r != nil && slices.Contains(r.updateKeys, c.key):
+		return true
 	case !r.isUsed():
 		return false
 	case r.allow != nil && !r.allow.Contains(c.source):
@@ -119,6 +120,8 @@ func (req *request) transfer() *zones.Zone {
 	switch {
 	case current || !req.transport.isStream(): // RFC 1995, section 2; over UDP, the client then tries TCP
 		req.reply.Answer = append(req.reply.Answer, soa...)
+	case req.mayUpdate(zone):
+		req.parts = [][]dns.RR{zone.Records[:len(zone.Records)-zone.Steered], soa}
 	case req.v.qtype == dns.TypeIXFR:
 		if req.parts = req.batch.Journals[zone.Name].since(req.serial.Serial, zone); req.parts == nil {
 			req.parts = [][]dns.RR{zone.Records, soa}
@@ -127,6 +130,12 @@ func (req *request) transfer() *zones.Zone {
 		req.parts = [][]dns.RR{zone.Records, soa}
 	}
 	return zone
+}
+
+// mayUpdate tells if the configuration lists the client's key for updates of a zone.
+func (req *request) mayUpdate(zone *zones.Zone) bool {
+	s := req.batch.Settings
+	return slices.Contains(s.transfers[zone.Name].updateKeys, req.key) || slices.Contains(s.challenges[zone.Name], req.key)
 }
 
 // stream sends a transfer message by message. Each message follows its length.

@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"slices"
 	"syscall"
 	"time"
 	"unsafe"
@@ -207,6 +208,10 @@ func (w *udpWorker) answer() {
 		}
 		reply := w.s.answer(w.replies[w.unsent][:0], query, source, UDP, &w.batch, &w.meter)
 		if reply == nil {
+			if u := w.batch.accepted; u != nil {
+				w.batch.accepted = nil
+				w.s.finishLater(u, w.sender(i))
+			}
 			continue
 		}
 		o := &w.out[w.unsent]
@@ -217,6 +222,26 @@ func (w *udpWorker) answer() {
 		}
 		w.outVec[w.unsent] = unix.Iovec{Base: &reply[0], Len: uint64(len(reply))}
 		w.unsent++
+	}
+}
+
+// sender returns a function that sends the reply to the i-th message, also after the batch has ended.
+func (w *udpWorker) sender(i int) func(reply []byte) {
+	addr, port := w.peer(i)
+	var control []byte
+	if w.any && w.pointBack(i) {
+		control = slices.Clone(w.control[i][:w.in[i].Controllen])
+	}
+	to := &unix.SockaddrInet6{Port: int(port), Addr: addr.As16(), ZoneId: w.peers[i].Scope_id}
+	return func(reply []byte) {
+		var at unix.Sockaddr = to
+		if addr.Is4() {
+			at = &unix.SockaddrInet4{Port: int(port), Addr: addr.As4()}
+		}
+		var failed error // the socket has deadlines for the worker, so this does not use its methods
+		if w.raw.Control(func(fd uintptr) { failed = unix.Sendmsg(int(fd), reply, control, at, unix.MSG_DONTWAIT) }) != nil || failed != nil {
+			w.s.drop(sendError)
+		}
 	}
 }
 

@@ -56,11 +56,15 @@ func (w *udpWorker) run(ctx context.Context) {
 			continue
 		}
 		reply := w.s.answer(out[:0], query, source, UDP, &batch, &w.meter)
-		if reply == nil {
-			continue
+		send := func(reply []byte) {
+			if _, err := w.conn.WriteToUDPAddrPort(reply, from); err != nil {
+				w.s.drop(sendError)
+			}
 		}
-		if _, err := w.conn.WriteToUDPAddrPort(reply, from); err != nil {
-			w.s.drop(sendError)
+		if batch.accepted != nil {
+			w.s.finishLater(batch.accepted, send)
+		} else if reply != nil {
+			send(reply)
 		}
 	}
 }

@@ -45,15 +45,16 @@ var rules = []struct {
 
 // layers are the packages of the mesh, and which of the others each imports. Agents check without the mesh, and steering needs no gossip.
 var layers = map[string][]string{
-	"healthmesh/health":   nil,
-	"healthmesh/check":    {"healthmesh/health"},
-	"healthmesh/load":     {"healthmesh/health", "healthmesh/overflow"},
-	"healthmesh/overflow": {"healthmesh/health"},
-	"healthmesh/agent":    {"healthmesh/check", "healthmesh/health", "healthmesh/load"},
-	"healthmesh/wire":     {"healthmesh/health"},
-	"healthmesh/view":     {"healthmesh/health", "healthmesh/wire"},
-	"healthmesh/announce": {"healthmesh/health"},
-	"healthmesh":          {"healthmesh/announce", "healthmesh/health", "healthmesh/view", "healthmesh/wire"},
+	"healthmesh/health":    nil,
+	"healthmesh/check":     {"healthmesh/health"},
+	"healthmesh/load":      {"healthmesh/health", "healthmesh/overflow"},
+	"healthmesh/overflow":  {"healthmesh/health"},
+	"healthmesh/agent":     {"healthmesh/check", "healthmesh/health", "healthmesh/load"},
+	"healthmesh/wire":      {"healthmesh/health"},
+	"healthmesh/view":      {"healthmesh/health", "healthmesh/wire"},
+	"healthmesh/challenge": {"healthmesh/health", "healthmesh/wire"},
+	"healthmesh/announce":  {"healthmesh/health"},
+	"healthmesh":           {"healthmesh/announce", "healthmesh/challenge", "healthmesh/health", "healthmesh/view", "healthmesh/wire"},
 }
 
 type pkg struct {

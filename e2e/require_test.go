@@ -63,6 +63,14 @@ var present = map[string]func() error{
 		}
 		return nil
 	},
+	"acme": func() error { // Debian's pebble, lego, python3-certbot-dns-rfc2136, sqlite3 and pdns-backend-sqlite3, and the peers
+		for _, program := range []string{"pebble", "lego", "certbot", "sqlite3", "nsupdate", "named", "knotd", "pdnsutil"} {
+			if _, err := exec.LookPath(program); err != nil {
+				return err
+			}
+		}
+		return nil
+	},
 	"docker": func() error { _, err := findCompose(); return err },
 	"peers": func() error { // Debian's nsd, knot, bind9 and pdns-server with pdns-backend-bind
 		for _, p := range peers() {

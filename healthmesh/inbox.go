@@ -16,7 +16,8 @@ const maxInbox = 2 * maxTable
 type inbox struct {
 	ready   chan struct{} // has a token when something waits
 	dropped atomic.Uint64
-	lists   *inbox // gets the messages about announced names; nil in that inbox itself
+	// These get the messages that other goroutines than the event loop handle. nil: such messages are dropped.
+	lists, challenges *inbox
 
 	mu     sync.Mutex
 	queues map[string]*queue // guarded by mu: by group; none is empty
@@ -45,18 +46,26 @@ const (
 )
 
 func newInbox() *inbox {
-	lists := &inbox{ready: make(chan struct{}, 1), queues: make(map[string]*queue)}
-	return &inbox{ready: make(chan struct{}, 1), queues: make(map[string]*queue), lists: lists}
+	empty := func() *inbox { return &inbox{ready: make(chan struct{}, 1), queues: make(map[string]*queue)} }
+	i := empty()
+	i.lists, i.challenges = empty(), empty()
+	return i
 }
 
 // putPacket adds a message that came in a packet. It keeps b.
 func (i *inbox) putPacket(b []byte, from sender) {
-	if len(b) > 0 && (b[0] == wire.KindSummary || b[0] == wire.KindLists) {
-		i.lists.put(message{Message: wire.Message{Raw: b}, from: from, size: len(b) + messageOverhead})
-		return
+	m, to := message{Message: wire.Message{Raw: b}, from: from, size: len(b) + messageOverhead}, i
+	switch m.Kind() {
+	case wire.KindSummary, wire.KindLists:
+		to = i.lists
+	case wire.KindChallenges:
+		to = i.challenges
+	default:
+		m.Message, m.err = wire.DecodePacket(b, time.Now())
 	}
-	m, err := wire.DecodePacket(b, time.Now())
-	i.put(message{Message: m, from: from, size: len(b) + messageOverhead, err: err})
+	if to != nil {
+		to.put(m)
+	}
 }
 
 // putExchange adds the part of a push/pull that is for this node's mesh. It keeps b.

@@ -35,6 +35,7 @@ type eventLoop struct {
 	packets     packetSender
 	tunnels     *tunnels
 	lists       *listExchanger
+	challenges  *challengeExchanger
 	requests    requests
 	published   published
 

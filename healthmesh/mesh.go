@@ -42,6 +42,8 @@ type Options struct {
 	Lists    *announce.Store // the announced names; the mesh saves them and keeps them up to date. nil: a store without a disk
 	Agents   string          // of a director: "host:port" for the TLS streams of agents; "": none
 	Log      *slog.Logger
+	// OnChallenges makes a director serve these challenges for certificates, and no others. It must not block. nil: the node takes no challenges.
+	OnChallenges func([]health.Challenge)
 
 	// These replace the machine's own network, clock and disk. Nil: the machine's own.
 	Transport memberlist.NodeAwareTransport // in place of sockets on Config.Listen; the mesh shuts it down
@@ -71,7 +73,7 @@ type Mesh struct {
 	stopWriter  context.CancelFunc
 	joining     sync.WaitGroup // the joiner and anti-entropy
 	stopTunnels context.CancelFunc
-	exchanging  sync.WaitGroup // tunnels, and the exchange of lists
+	exchanging  sync.WaitGroup // tunnels, and the exchange of lists and challenges
 	running     sync.WaitGroup // the event loop
 	writing     sync.WaitGroup // the writers of the state and of the lists
 	stopped     chan struct{}  // closed when Close begins to stop the goroutines
@@ -240,6 +242,9 @@ func newEventLoop(o Options, past nodeState) *eventLoop {
 	}
 	plan := func() *view.Plan { return c.plan.Load().OrEmpty() }
 	c.tunnels, c.lists = newTunnels(o, c.gossip, plan), newListExchanger(o, c.gossip, plan)
+	if c.challenges = newChallengeExchanger(o, c.gossip, &c.packets, plan); o.OnChallenges == nil {
+		c.gossip.inbox.challenges = nil
+	}
 	c.rejected.init(o.Log)
 	c.reports.table.LearnNumbers(past.Numbers, now)
 	if o.Plan != nil {
@@ -274,6 +279,11 @@ func (m *Mesh) run(agents net.Listener, secure *tls.Config) {
 	m.writing.Go(func() { c.saving.writer.run(writing.Done()) })
 	m.running.Go(func() { c.run(running) })
 	m.exchanging.Go(func() { c.lists.run(exchanging) })
+	if c.o.OnChallenges != nil {
+		c.challenges.restore(time.Now())
+		m.exchanging.Go(func() { c.challenges.run(exchanging) })
+		m.writing.Go(func() { c.challenges.save(writing.Done()) })
+	}
 	if agents != nil {
 		m.exchanging.Go(func() { c.tunnels.accept(exchanging, agents, secure) })
 	}
@@ -295,6 +305,7 @@ func (m *Mesh) Settled(ctx context.Context) {
 	select {
 	case <-m.loop.published.settled:
 		m.settleLists(ctx)
+		m.settleChallenges(ctx)
 	case <-m.stopped:
 	case <-ctx.Done():
 	}

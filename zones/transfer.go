@@ -26,11 +26,13 @@ func (l *loader) records(d *draft) []dns.RR {
 			}
 		}
 	}
+	static := len(all)
 	for _, svc := range l.set.Services {
 		if svc.Zone == d.zone {
 			all = append(all, svc.Unsteered()...)
 		}
 	}
+	d.zone.Steered = len(all) - static
 	return all
 }
 

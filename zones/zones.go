@@ -44,6 +44,7 @@ type Zone struct {
 	Absent   string   // why a fed zone has no records, "" if it has them; if set, the fields below are not set
 	SOA      *RRset   // as in the file
 	Records  []dns.RR // everything that a transfer carries, the SOA first; for services the records of Unsteered
+	Steered  int      // how many records at the end of Records are for services
 	Negative *RRset   // the SOA with the negative TTL (RFC 2308, section 5)
 	Above    Match    // the result of this apex in the parent zone, normally a delegation; no Zone if the set has no parent zone
 	expiry   expiry   // of a fed zone; see Left

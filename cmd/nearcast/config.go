@@ -125,8 +125,12 @@ type Zone struct {
 	// director can write only to the folders that it had when it started. So after you name a new folder, restart the
 	// director.
 	//
+	// The director passes signed updates (RFC 2136) on to the first of these servers that it can reach.
+	//
 	// Optional: without primaries, zones[].file is your own zone file.
 	Primaries []dnsserver.PrimaryConfig `mapstructure:"primaries"`
+	// Lets clients such as certbot answer the challenges of certificate authorities (DNS-01). docs/CERTIFICATES.md explains it. Optional.
+	Challenges dnsserver.ChallengesConfig `mapstructure:"challenges"`
 	// Makes the zone a catalog (RFC 9432). The director then also serves all zones that the catalog lists. Optional.
 	Catalog *Catalog `mapstructure:"catalog"`
 	// Which servers may transfer the zone from the director. Optional, default: none.
@@ -239,7 +243,7 @@ func (l *loaded) dnsZones() []dnsserver.ZoneConfig {
 	var all []dnsserver.ZoneConfig
 	for i, z := range l.Zones {
 		all = append(all, dnsserver.ZoneConfig{
-			Key: keyOf("zones", i), Name: dns.CanonicalName(z.Name), File: file.Absolute(l.dir, z.File), Transfer: z.Transfer, Primaries: z.Primaries,
+			Key: keyOf("zones", i), Name: dns.CanonicalName(z.Name), File: file.Absolute(l.dir, z.File), Transfer: z.Transfer, Primaries: z.Primaries, Challenges: z.Challenges,
 		})
 	}
 	return all

@@ -20,7 +20,7 @@ func (l *loaded) digest() (d view.Digest) {
 		if len(l.Zones[i].Announced) > 0 {
 			services = append(services, z.Name, l.Zones[i].Announced)
 		}
-		zones = append(zones, z.Name, z.Fed, z.Catalog)
+		zones = append(zones, z.Name, z.Fed, z.Catalog, l.Zones[i].Challenges)
 		if !z.Fed && z.Content != nil {
 			zones = append(zones, z.Content.Sum())
 		}

@@ -58,6 +58,7 @@ type director struct {
 	tokens          atomic.Pointer[[]admin.Token] // for the API; newer than those of loaded after a refused reload
 	mesh            mesh
 	lists           *announce.Store
+	challenges      dnsserver.Challenges
 	announcedStatus atomic.Pointer[admin.Announced] // nil if no zone allows announced names
 	keeper          *steer.Keeper
 	dns             *dnsserver.Server
@@ -78,6 +79,7 @@ type mesh interface {
 	Adopt(*view.Plan)
 	Stats() healthmesh.Stats
 	TellDemand(queries float64, regions map[string]health.Demand)
+	Challenge([]health.ChallengeChange, time.Duration) error
 	Close(context.Context) error
 }
 
@@ -95,6 +97,10 @@ func (noMesh) TellDemand(float64, map[string]health.Demand) {}
 func (noMesh) Close(context.Context) error                  { return nil }
 func (noMesh) Give(context.Context, health.Order) error {
 	return errors.New("the configuration has no mesh, so no director could be told")
+}
+
+func (noMesh) Challenge([]health.ChallengeChange, time.Duration) error {
+	return errors.New("this director started without a mesh: restart it")
 }
 
 func (noMesh) Unconfirmed(context.Context, string) []string { return nil }
@@ -181,7 +187,7 @@ func (d *director) join(ctx context.Context) (mesh, error) {
 	}
 	m, err := healthmesh.Start(healthmesh.Options{
 		Config: d.loaded.Mesh, Name: d.name, Role: "director", Dir: d.state, Log: d.log,
-		Agents: d.loaded.Listen.Agents, Lists: d.lists, Plan: d.announced.plan(), Identity: d.loaded.self, Version: version(),
+		Agents: d.loaded.Listen.Agents, Lists: d.lists, OnChallenges: d.challenges.Set, Plan: d.announced.plan(), Identity: d.loaded.self, Version: version(),
 	})
 	if err != nil {
 		return nil, err
@@ -210,7 +216,7 @@ func (d *director) listen() (err error) {
 	d.asked, d.installs = make(chan reloadRequest), make(chan install)
 	d.dns, err = dnsserver.Listen(dnsserver.Options{
 		Listen: d.loaded.Listen.DNS, ListenTLS: d.loaded.Listen.TLS, Snapshot: d.keeper.Snapshot, View: d.mesh.View,
-		Install: d.install, Expire: d.expire, Log: d.log,
+		Install: d.install, Expire: d.expire, Challenges: &d.challenges, Challenge: d.mesh.Challenge, Log: d.log,
 		Inherited: d.kept, Watchdog: watchdog, Alive: func() { tellSystemd(d.log, systemd.Alive()) },
 	})
 	if err != nil {

@@ -109,6 +109,7 @@ func (s source) load(prev *loaded) (*loaded, error) {
 		})
 		l.regionConfigs = append(l.regionConfigs, r.forZones())
 	}
+	l.plan.Challenges = slices.ContainsFunc(c.Zones, func(z Zone) bool { return len(z.Challenges.Keys) > 0 })
 	c.validateCatalogs(d.report)
 	l.zoneConfigs = l.zones(c, d)
 	l.Config, l.own = *c, len(c.Zones)
@@ -297,10 +298,12 @@ func (s source) need(l *loaded, d *document) {
 			d.report("zones", nil, "at least one zone to serve")
 		}
 		switch announces := slices.ContainsFunc(l.Zones, func(z Zone) bool { return len(z.Announced) > 0 }); {
-		case l.Mesh.Listen == healthmesh.NoGossip, reflect.ValueOf(l.Mesh).IsZero() && (announces || l.Listen.Agents != ""):
-			d.report("mesh.listen", l.Mesh.Listen, "an address for gossip, here or as --mesh. Directors need one, also if their agents only connect outwards")
+		case l.Mesh.Listen == healthmesh.NoGossip, reflect.ValueOf(l.Mesh).IsZero() && (announces || l.plan.Challenges || l.Listen.Agents != ""):
+			d.report("mesh.listen", l.Mesh.Listen, "an address for gossip, here or as --mesh. Directors share announced names and challenges over it, also if their agents only connect outwards")
 		case l.Listen.Agents != "" && len(l.Mesh.Directors) == 0:
 			d.report("mesh.directors", nil, keysForStreams)
+		case l.plan.Challenges && len(l.Mesh.Directors) == 0 && isRemote(l.Mesh.Listen):
+			d.report("mesh.directors", nil, "the public keys of all directors, because a zone has challenges. Otherwise each agent could get certificates for your names")
 		}
 		return
 	}

@@ -142,7 +142,10 @@ func (l *loaded) warnOfServices(d *document) {
 			l.warnOfShares(d, key, l.Set.Services[n])
 			n++
 		}
-		if len(z.Announced) > 0 && !reflect.ValueOf(z.Transfer).IsZero() {
+		if len(z.Challenges.Keys) > 0 && len(z.Transfer.Notify) > 0 {
+			d.warn(keyOf("zones", i)+".challenges", "secondaries do not get the challenges. If certificate authorities ask the secondaries, remove this key, and use a primary: see docs/CERTIFICATES.md")
+		}
+		if len(z.Announced) > 0 && (z.Transfer.Allow != nil || z.Transfer.Keys != nil) {
 			d.warn(keyOf("zones", i)+".announced", "transfers of this zone do not have the announced names. If resolvers ask the secondaries, put these names into a zone that only directors serve")
 		}
 	}

@@ -13,13 +13,14 @@ import (
 // A Plan has what the mesh needs from the configuration: regions with their bounds and keys, directors, and endpoints. Immutable; Mesh.Adopt
 // swaps it.
 type Plan struct {
-	Regions   []PlanRegion
-	Directors []wire.PublicKey // who may give orders; empty: every member
-	Endpoints []PlanEndpoint   // of all regions
-	Witnesses int              // how many other regions check each endpoint; 0: none
-	Digest    Digest           // of the configuration
-	GossipKey string           // fingerprint of the first key in the key file; "": there is none
-	Announces bool             // a zone allows agents to announce names
+	Regions    []PlanRegion
+	Directors  []wire.PublicKey // who may give orders; empty: every member
+	Endpoints  []PlanEndpoint   // of all regions
+	Witnesses  int              // how many other regions check each endpoint; 0: none
+	Digest     Digest           // of the configuration
+	GossipKey  string           // fingerprint of the first key in the key file; "": there is none
+	Announces  bool             // a zone allows agents to announce names
+	Challenges bool             // a zone takes challenges for certificates
 	// FailbackAfter is how long a region that returned gets no clients of a service yet. Only for services with such a time.
 	FailbackAfter map[string]time.Duration
 

@@ -115,9 +115,10 @@ const (
 	ContextOffer   = "nearcast offer 1\x00"
 	ContextMember  = "nearcast member 1\x00"
 
-	ContextNumbers = "nearcast numbers 1\x00"
-	ContextDemand  = "nearcast demand 1\x00"
-	ContextLists   = "nearcast lists 1\x00"
+	ContextNumbers    = "nearcast numbers 1\x00"
+	ContextDemand     = "nearcast demand 1\x00"
+	ContextChallenges = "nearcast challenges 1\x00"
+	ContextLists      = "nearcast lists 1\x00"
 )
 
 // Sign appends the id of the key and the signature of message in a context to it; without an identity, nothing.

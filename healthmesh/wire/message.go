@@ -21,16 +21,18 @@ import (
 //	KindDemand  the clients of a region, from a director to the region's agents: see EncodeDemand
 //	KindSummary a hash of the versions of all announced lists: see Summary
 //	KindLists   announced lists; it is longer than a packet, and travels over a stream: see Exchange
+//	KindChallenges  answers for certificate authorities, from a director to another: see Challenges
 //
 // The age is the time since the report came to, or was made by, the node that sends it. It is outside of the report,
 // which is passed on as its agent encoded it. A report that waited, in a queue or in a table, is as old as it is.
 const (
-	KindReport  = 1
-	KindOrder   = 2
-	KindKeyring = 3
-	KindDemand  = 6 // earlier builds sent 4 and 5, with other fields
-	KindSummary = 7
-	KindLists   = 8
+	KindReport     = 1
+	KindOrder      = 2
+	KindKeyring    = 3
+	KindDemand     = 6 // earlier builds sent 4 and 5, with other fields
+	KindSummary    = 7
+	KindLists      = 8
+	KindChallenges = 9
 )
 
 // stateVersion is the first byte of what push/pull carries:
