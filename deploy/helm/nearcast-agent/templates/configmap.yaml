@@ -1,0 +1,9 @@
+{{- include "nearcast-agent.checkConfig" . -}}
+# The pods have no checksum of these files, because nearcast reloads them without a restart.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ include "nearcast-agent.name" . }}
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- include "nearcast-agent.labels" . | nindent 4 }}
+data: {{- merge (dict "nearcast.yaml" .Values.config) .Values.files | toYaml | nindent 2 }}
