@@ -1,0 +1,5 @@
+rules:
+  external:
+    - seriesQuery: nearcast_region_load
+      resources: {namespaced: false}
+      metricsQuery: max by (region) (<<.Series>>{<<.LabelMatchers>>})
