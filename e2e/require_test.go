@@ -15,6 +15,7 @@ import (
 var present = map[string]func() error{
 	"dig":     func() error { _, err := exec.LookPath("dig"); return err },
 	"python3": func() error { _, err := exec.LookPath("python3"); return err },
+	"nft":     func() error { _, err := exec.LookPath("nft"); return err }, // Debian's nftables
 	"prometheus": func() error { // Debian's prometheus
 		_, err := exec.LookPath("prometheus")
 		if err == nil {

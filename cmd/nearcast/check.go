@@ -12,6 +12,7 @@ import (
 
 func newCheck() *cobra.Command {
 	var from source
+	var delegation delegationCheck
 	cmd := &cobra.Command{
 		Use:   "check -c FILE",
 		Short: "Find errors in a configuration file",
@@ -22,12 +23,23 @@ Each error has the line, the key, the value, and what is accepted. You may see s
 If there are only warnings, the node can start.
 
 If the configuration has the key "user", run "nearcast check" as root. Then it also tests what this user may read and write. check does not test if the
-addresses are free, because a running node may use them.`,
+addresses are free, because a running node may use them.
+
+With --delegation, check tests if resolvers can find the running directors. It asks each server of the parent zone, and each director, over UDP and TCP.
+It compares NS records, glue, serials and DS records, and prints the records for the parent zone. It reads only the zones, so it needs no keys. Run it
+outside of your own network, if you can. The exit status is 1 if a zone has a fault, is not delegated yet, or could not be checked.`,
 		Example: `  nearcast check -c nearcast.yaml
   nearcast check -c nearcast.yaml --dns 192.0.2.1:53 --mesh 192.0.2.1:7946
-  nearcast check -c nearcast.yaml --region us-east`,
+  nearcast check -c nearcast.yaml --region us-east
+  nearcast check -c nearcast.yaml --delegation`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if delegation.on {
+				return delegation.run(cmd.Context(), cmd.OutOrStdout(), from.path)
+			}
+			if err := delegation.refuseFlags(cmd); err != nil {
+				return err
+			}
 			l, _, err := from.start(true, slog.New(slog.DiscardHandler))
 			if err != nil {
 				return err
@@ -42,6 +54,8 @@ addresses are free, because a running node may use them.`,
 	from.flags(cmd)
 	cmd.Flags().StringVar(&from.agent, "region", "", "check an agent of this region (default: a director)")
 	from.agentFlags(cmd)
+	delegation.flags(cmd)
+	cmd.MarkFlagsMutuallyExclusive("region", "delegation")
 	for _, flag := range from.directorFlags(cmd) {
 		cmd.MarkFlagsMutuallyExclusive("region", flag)
 	}

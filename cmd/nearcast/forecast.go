@@ -17,13 +17,25 @@ import (
 // loadSteering reads only what decides the answers of services: regions, zones and geography. So an operator can try a configuration on any machine, without the
 // keys and addresses of a director.
 func loadSteering(path string) (*steer.Rankings, error) {
-	d, c, err := parseConfig(path)
+	l, d, err := loadZones(path)
 	if err != nil {
 		return nil, err
 	}
+	if l.loadGeo(l.dir, nil, d.report); d.err() != nil {
+		return nil, d.err()
+	}
+	return l.rankings(), nil
+}
+
+// loadZones reads only the regions and the zones.
+func loadZones(path string) (*loaded, *document, error) {
+	d, c, err := parseConfig(path)
+	if err != nil {
+		return nil, nil, err
+	}
 	dir, err := filepath.Abs(filepath.Dir(path))
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	l := &loaded{dir: dir}
 	for _, r := range c.Regions {
@@ -32,13 +44,7 @@ func loadSteering(path string) (*steer.Rankings, error) {
 	l.zoneConfigs = l.zones(c, d)
 	l.Config, l.own = *c, len(c.Zones)
 	l.assemble((*loaded)(nil).reread(), nil, d.report)
-	if err := d.err(); err != nil {
-		return nil, err
-	}
-	if l.loadGeo(dir, nil, d.report); d.err() != nil {
-		return nil, d.err()
-	}
-	return l.rankings(), nil
+	return l, d, d.err()
 }
 
 // errNoPeople is the error for databases with positions alone. With them, the commands would find nothing.
