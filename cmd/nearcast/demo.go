@@ -113,7 +113,12 @@ func (d *demo) run(ctx context.Context) error {
 		a := &agentProcess{source: from, name: "agent-" + r.Name, state: filepath.Join(dir, "agent-"+r.Name), log: log, loaded: l}
 		group.Go(func() error { return a.run(ctx) })
 	}
-	up := make(chan struct{}, demoDirectors)
+	up := make(chan struct{}, demoDirectors+1)
+	parent, err := d.parent(dir, log)
+	if err != nil {
+		return err
+	}
+	group.Go(func() error { return parent.run(ctx, func() { up <- struct{}{} }) })
 	for i := range demoDirectors {
 		from := d.node(path, i)
 		l, err := from.load(nil)
@@ -128,14 +133,14 @@ func (d *demo) run(ctx context.Context) error {
 		group.Go(func() error { return dir.run(ctx, func() { up <- struct{}{} }) })
 	}
 	group.Go(func() error {
-		for range demoDirectors {
+		for range cap(up) {
 			select {
 			case <-up:
 			case <-ctx.Done():
 				return nil
 			}
 		}
-		d.printWhatToTry()
+		d.printWhatToTry(path)
 		return nil
 	})
 	return group.Wait()
@@ -147,10 +152,13 @@ func (d *demo) node(path string, n int) source {
 	if n < demoDirectors {
 		over.listen = Listen{DNS: []string{d.addr(d.dns + n)}, Admin: d.addr(d.admin + n)}
 	}
+	if n == 1 {
+		over.listen.DNS = append(over.listen.DNS, hostPort(demoSecondHost, d.dns))
+	}
 	return source{path: path, over: over}
 }
 
-func (d *demo) addr(port int) string { return net.JoinHostPort(d.host, fmt.Sprint(port)) }
+func (d *demo) addr(port int) string { return hostPort(d.host, port) }
 
 func (d *demo) writeConfig(dir string) (string, error) {
 	if err := os.WriteFile(filepath.Join(dir, demoZone+".zone"), demoZoneFile, 0o600); err != nil {
@@ -213,7 +221,7 @@ func (d *demo) event(c steer.Change) {
 	}
 }
 
-func (d *demo) printWhatToTry() {
+func (d *demo) printWhatToTry(path string) {
 	var b strings.Builder
 	fmt.Fprintf(&b, "nearcast is up: directors at %s and %s, zone %s\n\n", d.addr(d.dns), d.addr(d.dns+1), demoZone)
 	b.WriteString("Ask as clients of three continents:\n")
@@ -228,6 +236,7 @@ func (d *demo) printWhatToTry() {
 	fmt.Fprintf(&b, "\nSee why, and what the directors know (API and metrics: http://%s/metrics):\n", d.addr(d.admin))
 	fmt.Fprintf(&b, "  %s explain www.%s --client 128.112.0.1 --server %s\n", program(), demoZone, d.addr(d.admin))
 	fmt.Fprintf(&b, "  %s status --server %s\n\n", program(), d.addr(d.admin))
+	d.printDelegation(&b, path)
 	b.WriteString("Ctrl-C ends it. Events:\n")
 	d.mu.Lock()
 	defer d.mu.Unlock()
