@@ -105,7 +105,7 @@ func TestProblems(t *testing.T) {
 		"load":               {with("capacity: 200", "capacity: 200, load: {type: pigeon, url: 'http://127.0.0.1/', smooth: 0s}"), []string{`:4: regions[1].load.type: pigeon; accepted: one of json, prometheus, haproxy, nginx, envoy, cpu, memory`, `:4: regions[1].load.smooth: 0s; accepted: a duration above 0`}},
 		"load's labels":      {with("capacity: 200", "capacity: 200, load: {metric: busy, url: 'http://127.0.0.1/', labels: {pool: a}}"), []string{`:4: regions[1].load.labels: a mapping; accepted: a list`}},
 		"backends": {with("capacity: 200", "capacity: 200, max_capacity: 100, backends: {file: b.json, dns: web, port: 80, capacity: 50, min_live: 101}"), []string{
-			`:4: regions[1].backends: 2 sources; accepted: one of static, dns and file`, `:4: regions[1].backends.min_live: 101; accepted: 1 to 100`, `:4: regions[1].max_capacity: 100; accepted: at least the region's capacity`}},
+			`:4: regions[1].backends: 2 sources; accepted: one of static, dns, file and url`, `:4: regions[1].backends.min_live: 101; accepted: 1 to 100`, `:4: regions[1].max_capacity: 100; accepted: at least the region's capacity`}},
 		"no zone file":         {with("file: geo.example.com.zone", "file: gone"), []string{`:7: zones[0].file: gone: no such file`}},
 		"no SOA":               {with("file: geo.example.com.zone", "file: nosoa"), []string{`:7: zones[0].file: nosoa: no SOA`, `:7: zones[0].file: nosoa: no NS`}},
 		"outside the zone":     {with("file: geo.example.com.zone", "file: outside"), []string{`:7: zones[0].file: outside:9: `}},

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"net/url"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -16,7 +17,7 @@ import (
 )
 
 // BackendsConfig are the servers behind a region's endpoints, as its agents see them. The sum of what the healthy ones carry is
-// the region's live capacity, at most its max_capacity: it follows scaling in and out. One of Static, DNS and File. While they cannot be
+// the region's live capacity, at most its max_capacity: it follows scaling in and out. One of Static, DNS, File and URL. While they cannot be
 // read, the last list stays.
 type BackendsConfig struct {
 	// A list of backends, at most 1024.
@@ -32,7 +33,10 @@ type BackendsConfig struct {
 	// ["10.0.0.1:8080"], labels: {nearcast_capacity: "50"}}]. The label sets the capacity of each target. The format is
 	// JSON if the name ends in .json, otherwise YAML. Only agents read the file.
 	File string `mapstructure:"file"`
-	// Time between two look-ups of dns or two readings of file, 100ms to 1h. Optional. Default: 5s for dns, 1s for file.
+	// A URL that answers with a list of backends, as Prometheus reads it (http_sd): the same JSON as in file, at most 8 MiB. It begins with
+	// http:// or https://, and can have "user:password@" before the host. docs/STORES.md has an example for Eureka.
+	URL string `mapstructure:"url"`
+	// Time between two readings of the list, 100ms to 1h. Optional. Default: 5s for dns and url, 1s for file.
 	Interval time.Duration `mapstructure:"interval"`
 	// Capacity of each backend that has no capacity of its own, above 0. It has the same unit as the capacity of the
 	// region. Optional if each backend in static has its own capacity.
@@ -56,9 +60,10 @@ type BackendConfig struct {
 const (
 	maxBackends         = 1024    // of one region: at a check each second, as many sockets a second
 	maxBackendsFile     = 1 << 20 // bytes: a KiB for each backend
+	maxBackendsAnswer   = 8 << 20 // bytes: registries add many labels to each backend
 	defaultMinLive      = 50
 	defaultFileInterval = time.Second // a small file costs nothing to read
-	defaultDNSInterval  = 5 * time.Second
+	defaultAskInterval  = 5 * time.Second
 	anyPort             = 1 // stands for each backend's own where a check is validated
 	acceptedBackend     = `"host:port" with a port from 1 to 65535`
 )
@@ -69,7 +74,9 @@ func (c BackendsConfig) isZero() bool {
 }
 
 // configured says that there are backends to watch.
-func (c BackendsConfig) configured() bool { return len(c.Static) > 0 || c.DNS != "" || c.File != "" }
+func (c BackendsConfig) configured() bool {
+	return len(c.Static) > 0 || c.DNS != "" || c.File != "" || c.URL != ""
+}
 
 // withSRV says that the backends are the SRV records of the name.
 func (c BackendsConfig) withSRV() bool { return strings.HasPrefix(c.DNS, "_") }
@@ -81,13 +88,13 @@ func (c BackendsConfig) Validate(key, dir string, report valid.Reporter) Backend
 		return c
 	}
 	sources := 0
-	for _, given := range []bool{len(c.Static) > 0, c.DNS != "", c.File != ""} {
+	for _, given := range []bool{len(c.Static) > 0, c.DNS != "", c.File != "", c.URL != ""} {
 		if given {
 			sources++
 		}
 	}
 	if sources != 1 {
-		report(key, fmt.Sprintf("%d sources", sources), "one of static, dns and file")
+		report(key, fmt.Sprintf("%d sources", sources), "one of static, dns, file and url")
 	}
 	if c.File != "" && !filepath.IsAbs(c.File) {
 		c.File = filepath.Join(dir, c.File)
@@ -96,11 +103,12 @@ func (c BackendsConfig) Validate(key, dir string, report valid.Reporter) Backend
 	valid.Within(key+".min_live", c.MinLive, 1, 100, report)
 	c.validateInterval(key, report)
 	c.validateDNS(key, report)
+	c.validateURL(key, report)
 	c.validateStatic(key, report)
 	if c.Capacity != 0 && health.Amount(c.Capacity) == 0 {
 		report(key+".capacity", c.Capacity, "a number above 0")
 	}
-	needed := c.DNS != "" || c.File != "" || slices.ContainsFunc(c.Static, func(b BackendConfig) bool { return b.Capacity == 0 })
+	needed := c.DNS != "" || c.File != "" || c.URL != "" || slices.ContainsFunc(c.Static, func(b BackendConfig) bool { return b.Capacity == 0 })
 	if c.Capacity == 0 && needed {
 		report(key+".capacity", c.Capacity, "the capacity of each backend that has none of its own, above 0")
 	}
@@ -112,10 +120,10 @@ func (c *BackendsConfig) validateInterval(key string, report valid.Reporter) {
 	switch {
 	case c.File != "":
 		c.Interval = cmp.Or(c.Interval, defaultFileInterval)
-	case c.DNS != "":
-		c.Interval = cmp.Or(c.Interval, defaultDNSInterval)
+	case c.DNS != "", c.URL != "":
+		c.Interval = cmp.Or(c.Interval, defaultAskInterval)
 	case c.Interval != 0:
-		report(key+".interval", c.Interval, "only for dns and file")
+		report(key+".interval", c.Interval, "only for dns, file and url")
 		return
 	default:
 		return
@@ -147,6 +155,12 @@ func (c BackendsConfig) validateDNS(key string, report valid.Reporter) {
 	}
 	if addr, err := netip.ParseAddrPort(c.Server); err != nil || addr.Port() == 0 {
 		report(key+".server", c.Server, `"address:port", such as 127.0.0.1:8600`)
+	}
+}
+
+func (c BackendsConfig) validateURL(key string, report valid.Reporter) {
+	if u, err := url.Parse(c.URL); c.URL != "" && (err != nil || u.Hostname() == "" || u.Scheme != "http" && u.Scheme != "https") {
+		report(key+".url", "not such a URL", "http:// or https:// with a host") // the value can have a password
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/http"
 	"net/netip"
 	"path/filepath"
 	"slices"
@@ -51,6 +52,8 @@ func newDiscoverer(c BackendsConfig) discoverer {
 		return dnsDiscoverer(c)
 	case c.File != "":
 		return fileDiscoverer(c.File)
+	case c.URL != "":
+		return urlDiscoverer(c.URL, c.Interval)
 	}
 	var all []backend
 	for _, b := range c.Static {
@@ -169,6 +172,44 @@ func fileDiscoverer(path string) discoverer {
 		}
 		return all, nil
 	}
+}
+
+// urlDiscoverer asks for a list in the form of Prometheus's http_sd. Its errors have only the host, because the rest of the URL can have a secret.
+func urlDiscoverer(address string, interval time.Duration) discoverer {
+	// It has no proxy, because the registry is in the region. It keeps no connection, so nothing is left when the configuration changes.
+	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: lookupTimeout}
+	return func(ctx context.Context) ([]backend, error) {
+		req, err := http.NewRequestWithContext(ctx, http.MethodGet, address, nil)
+		if err != nil {
+			return nil, errors.New("backends.url is not a URL")
+		}
+		req.Header.Set("Accept", "application/json")
+		req.Header.Set("X-Prometheus-Refresh-Interval-Seconds", strconv.FormatFloat(interval.Seconds(), 'f', -1, 64))
+		all, err := askList(client, req)
+		if err != nil {
+			return nil, fmt.Errorf("%s: %.*s", req.URL.Host, maxListError, err)
+		}
+		return all, nil
+	}
+}
+
+func askList(client *http.Client, req *http.Request) ([]backend, error) {
+	answer, err := client.Do(req)
+	if err != nil {
+		return nil, cmp.Or(errors.Unwrap(err), err) // without the URL
+	}
+	defer answer.Body.Close()
+	if answer.StatusCode != http.StatusOK {
+		return nil, fmt.Errorf("status %d", answer.StatusCode)
+	}
+	text, err := io.ReadAll(io.LimitReader(answer.Body, maxBackendsAnswer+1))
+	switch {
+	case err != nil:
+		return nil, err
+	case len(text) > maxBackendsAnswer:
+		return nil, fmt.Errorf("the answer has more than %d bytes", maxBackendsAnswer)
+	}
+	return parseFile(text, true)
 }
 
 // A fileGroup is one element of a file_sd list.
