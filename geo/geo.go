@@ -32,6 +32,8 @@ type Config struct {
 	// rules with countries still match. If networks overlap, the smallest one decides. To set the region of a private network, such as 10.1.2.0/24, add a line for it. nearcast uses a private client subnet only if this file or a rule lists it. Otherwise, it uses the address of
 	// the resolver. Optional.
 	Overrides string `mapstructure:"overrides"`
+	// The text of Overrides, if this file is not on disk.
+	OverridesText *string `mapstructure:"-" json:"-"`
 	// A percentage, 1 to 100. Before a director uses new databases or overrides, it compares them with the old ones. If more than this percentage of the world's people would get
 	// another region for at least one service, it keeps the old ones. Then "nearcast status" says who would move. To use the new ones, run "nearcast accept geo". 100 is no limit. Optional, default 20.
 	MaxMoved int `mapstructure:"max_moved"`

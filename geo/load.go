@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/oschwald/maxminddb-golang/v2/mmdbdata"
 
@@ -25,7 +26,7 @@ func Load(cfg Config, dir string, sites []Site, prev *Table, report Reporter) *T
 	}
 	g := newGazetteer()
 	var sources []Source
-	overrides := loadOverrides(cfg.Overrides, dir, sites, g, problem)
+	overrides := loadOverrides(cfg, dir, sites, g, problem)
 	networks := noOverrides()
 	for i, path := range cfg.Database {
 		db, err := readDatabase(file.Absolute(dir, path), locationsOf(g))
@@ -86,17 +87,22 @@ func locationsOf(g *gazetteer) valueReader {
 func noOverrides() *compiled { return &compiled{net4: &runs[uint32]{}, net6: &runs[uint64]{}} }
 
 // loadOverrides reads the overrides into a partition. They take precedence over the databases.
-func loadOverrides(path, dir string, sites []Site, g *gazetteer, problem Reporter) *compiled {
+func loadOverrides(cfg Config, dir string, sites []Site, g *gazetteer, problem Reporter) *compiled {
+	path := cfg.Overrides
 	if path == "" {
 		return noOverrides()
 	}
-	return readOverrides(file.Absolute(dir, path), sites, g, func(line int, found, accepted string) {
+	report := func(line int, found, accepted string) {
 		at := path
 		if line > 0 {
 			at = fmt.Sprintf("%s:%d", path, line)
 		}
 		problem("geo.overrides", at+": "+found, accepted)
-	})
+	}
+	if cfg.OverridesText != nil {
+		return parseOverrides(strings.NewReader(*cfg.OverridesText), sites, g, report)
+	}
+	return readOverrides(file.Absolute(dir, path), sites, g, report)
 }
 
 // over returns the networks of both, where c takes precedence over under.
@@ -180,10 +186,11 @@ func (cfg Config) Files(dir string) []string {
 	for _, path := range cfg.Database {
 		files = append(files, file.Absolute(dir, path))
 	}
-	for _, path := range []string{cfg.ASN, cfg.Overrides} {
-		if path != "" {
-			files = append(files, file.Absolute(dir, path))
-		}
+	if cfg.ASN != "" {
+		files = append(files, file.Absolute(dir, cfg.ASN))
+	}
+	if cfg.Overrides != "" && cfg.OverridesText == nil {
+		files = append(files, file.Absolute(dir, cfg.Overrides))
 	}
 	return files
 }

@@ -44,6 +44,11 @@ func readOverrides(path string, sites []Site, g *gazetteer, problem func(line in
 			told(line, found, accepted)
 		}
 	}
+	return parseOverrides(f, sites, g, problem)
+}
+
+// parseOverrides is readOverrides for a text.
+func parseOverrides(text io.Reader, sites []Site, g *gazetteer, problem func(line int, found, accepted string)) *compiled {
 	p := overrideParser{sites: map[string]Site{}, seen: map[netip.Prefix]int{}, gazetteer: g, problem: problem}
 	for _, s := range sites {
 		p.sites[s.Name] = s
@@ -55,7 +60,7 @@ func readOverrides(path string, sites []Site, g *gazetteer, problem func(line in
 		}
 	}
 	sum := sha256.New()
-	lines := bufio.NewScanner(io.TeeReader(f, sum))
+	lines := bufio.NewScanner(io.TeeReader(text, sum))
 	lines.Buffer(make([]byte, 0, maxOverrideLine), maxOverrideLine)
 	for n := 1; lines.Scan(); n++ {
 		if n > maxOverrides {

@@ -41,7 +41,8 @@ type record struct {
 // not only the first one. It also keeps the library from opening files: $GENERATE could generate an $INCLUDE of any
 // file on the machine.
 type zoneReader struct {
-	folder    *os.Root // the zone file's folder; $INCLUDE cannot leave it
+	folder    *os.Root                          // the zone file's folder; $INCLUDE cannot leave it
+	stored    func(path string) (string, error) // replaces folder: see ReadStored
 	problem   func(file string, line int, found, accepted string)
 	files     []string        // all files that should be read
 	stamps    []stamp         // of the files that could be opened, taken before they were read
@@ -231,7 +232,7 @@ func (r *zoneReader) include(args string, s scope, line int) error {
 	if len(fields) != 1 && len(fields) != 2 {
 		return errors.New("$INCLUDE takes a file and at most an origin")
 	}
-	if r.folder == nil {
+	if r.folder == nil && r.stored == nil {
 		return errors.New("$INCLUDE in what is no file")
 	}
 	if s.depth++; s.depth > maxIncludeDepth {
@@ -243,6 +244,9 @@ func (r *zoneReader) include(args string, s scope, line int) error {
 		}
 	}
 	name := strings.Trim(fields[0], `"`)
+	if r.stored != nil {
+		return r.includeStored(name, s, line)
+	}
 	path := filepath.Join(filepath.Dir(s.path), name)
 	if filepath.IsAbs(name) {
 		folder, err := filepath.Abs(r.folder.Name())
