@@ -163,6 +163,7 @@ func TestAlerts(t *testing.T) {
 		{"one agent is dead", map[string]string{`nearcast_mesh_lost_members{role="agent",region="eu"}`: "1"}, "NearcastAgentLost", "region=eu", "eu lost 1 of its agents"},
 		{"a reload is refused", map[string]string{"ns1 nearcast_reload_refused{}": "1", `ns1 nearcast_configuration_differs{node="ns2"}`: "1"},
 			"NearcastReloadRefused", "instance=ns1", "ns1 uses older files than those on its disk"},
+		{"the store is away", map[string]string{"ns1 nearcast_store_failing{}": "1"}, "NearcastStoreFailing", "instance=ns1", "ns1 cannot read the store of its configuration"},
 		{"a director was not reloaded", map[string]string{`ns1 nearcast_configuration_differs{node="ns2"}`: "1", `ns2 nearcast_configuration_differs{node="ns1"}`: "1", `ns1 nearcast_zone_serial{zone="geo."}`: "8"},
 			"NearcastConfigurationsDiffer", "", "Nodes of nearcast have different configurations"},
 		{"a freeze is forgotten", map[string]string{"nearcast_frozen{}": "1"}, "NearcastFrozen", "", "A freeze has kept the states of all regions for more than an hour"},

@@ -23,6 +23,13 @@ var present = map[string]func() error{
 		}
 		return err
 	},
+	"etcd": func() error { // Debian's etcd-server and etcd-client
+		_, err := exec.LookPath("etcd")
+		if err == nil {
+			_, err = exec.LookPath("etcdctl")
+		}
+		return err
+	},
 	"root": func() error {
 		if uid := os.Geteuid(); uid != 0 {
 			return fmt.Errorf("the user is %d", uid)

@@ -176,6 +176,8 @@ func (a *agentProcess) reloadLoop(ctx context.Context, m *healthmesh.Mesh, reloa
 		return err
 	}
 	defer w.Close()
+	defer a.source.mirror.follow(w.askReload, a.log)()
+	a.source.mirror.save(a.loaded, a.log)
 	started, pacer := a.loaded.settingsAtStart(), newListPacer()
 	defer pacer.due.Stop()
 	for {
@@ -203,6 +205,7 @@ func (a *agentProcess) reloadLoop(ctx context.Context, m *healthmesh.Mesh, reloa
 			a.log.Warn("checks of type exec need a restart: an agent that starts without any gives up the right to run programs")
 		}
 		warnFixed(a.loaded.fixed(next), started.fixed(next), a.log)
+		a.source.mirror.save(next, a.log)
 		a.loaded = next
 		a.config.Store(next)
 		select {

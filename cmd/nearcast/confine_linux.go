@@ -166,6 +166,22 @@ func become(name string, folders []string, optional string, dry bool) (left []st
 	return left, cap.SetUID(uid)
 }
 
+// becomeOwner makes a process of root run as the owner of a file, for good. confine then makes no folder as root, and refuses any other user.
+func becomeOwner(uid int) error {
+	if os.Geteuid() != 0 || uid == 0 {
+		return nil
+	}
+	u, err := user.LookupId(strconv.Itoa(uid))
+	if err != nil {
+		return err
+	}
+	if err := dropBounds(); err != nil {
+		return fmt.Errorf("capabilities: %w", err)
+	}
+	_, err = become(u.Username, nil, "", false)
+	return err
+}
+
 func numbers(texts []string) (all []int, err error) {
 	for _, text := range texts {
 		n, err := strconv.Atoi(text)

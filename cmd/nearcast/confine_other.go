@@ -12,4 +12,6 @@ func confine(name string, _ []string, _ string, _ rights, _ bool) error {
 	return nil
 }
 
+func becomeOwner(int) error { return nil }
+
 func dropCapabilities(rights) error { return nil }

@@ -236,17 +236,25 @@ func (d *director) listen() (err error) {
 		}
 		return 0
 	})
+	storeFailing := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "nearcast_store_failing", Help: "1 while the store of the configuration (-c with an address) does not answer, or refuses this director.",
+	}, func() float64 {
+		if d.source.mirror.failure() != nil {
+			return 1
+		}
+		return 0
+	})
 	departures := admin.NewDepartures()
 	d.keeper.OnDeparture(departures.Add)
 	metrics.MustRegister(
-		d.dns, d.reloads, refused, departures, admin.StateMetrics{Snapshot: d.keeper.Snapshot, View: d.mesh.View, Stats: d.mesh.Stats, Announced: d.announcedStatus.Load, Version: version()},
+		d.dns, d.reloads, refused, storeFailing, departures, admin.StateMetrics{Snapshot: d.keeper.Snapshot, View: d.mesh.View, Stats: d.mesh.Stats, Announced: d.announcedStatus.Load, Version: version()},
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
 	)
 	d.tokens.Store(&d.loaded.tokens)
 	d.admin, err = admin.Listen(admin.Options{
 		Addr: d.loaded.adminAddr(), Node: d.name, Tokens: func() []admin.Token { return *d.tokens.Load() },
 		Snapshot: d.keeper.Snapshot, Follow: d.keeper.Follow, Explain: d.dns.Explain, Transferred: d.dns.Transferred, Mesh: d.mesh, Metrics: metrics, Reload: d.askReload, AcceptGeo: d.acceptGeo, Announced: d.announcedStatus.Load, Confirm: d.confirm,
-		Refused: d.refused.Load, LastChange: d.changed.Load, Log: d.log,
+		Refused: d.notCurrent, LastChange: d.changed.Load, Log: d.log,
 	})
 	if err == nil && d.alone {
 		err = dropCapabilities(rights{})
@@ -296,6 +304,9 @@ func (d *director) acceptGeo(ctx context.Context, by admin.Caller) error {
 }
 
 func (d *director) ask(ctx context.Context, q reloadRequest) error {
+	if m := d.source.mirror; m != nil && !q.onlyLists {
+		_ = m.fetch(ctx, quickFetch) // the reply has the problem. Local files are read anyway
+	}
 	q.done = make(chan error, 1)
 	select {
 	case d.asked <- q:

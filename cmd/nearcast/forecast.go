@@ -3,7 +3,6 @@ package main
 import (
 	"errors"
 	"fmt"
-	"path/filepath"
 	"slices"
 	"strings"
 
@@ -29,21 +28,25 @@ func loadSteering(path string) (*steer.Rankings, error) {
 
 // loadZones reads only the regions and the zones.
 func loadZones(path string) (*loaded, *document, error) {
-	d, c, err := parseConfig(path)
+	s, err := openSource(path)
 	if err != nil {
 		return nil, nil, err
 	}
-	dir, err := filepath.Abs(filepath.Dir(path))
+	d, c, stored, err := s.parse()
 	if err != nil {
 		return nil, nil, err
 	}
-	l := &loaded{dir: dir}
+	dir, err := s.dir()
+	if err != nil {
+		return nil, nil, err
+	}
+	l := &loaded{dir: dir, stored: stored}
 	for _, r := range c.Regions {
 		l.regionConfigs = append(l.regionConfigs, r.forZones())
 	}
 	l.zoneConfigs = l.zones(c, d)
 	l.Config, l.own = *c, len(c.Zones)
-	l.assemble((*loaded)(nil).reread(), nil, d.report)
+	l.assemble(l.contentsOf(nil), nil, d.report)
 	return l, d, d.err()
 }
 

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"io"
 	"net/netip"
-	"path/filepath"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -75,14 +74,21 @@ func newGeoLookup() *cobra.Command {
 
 // loadTable loads the databases of a configuration file, or the embedded one.
 func loadTable(path string) (*geo.Table, error) {
+	s, err := openSource(path)
+	if err != nil {
+		return nil, err
+	}
 	d, c := &document{file: path}, &Config{}
 	if path != "" {
-		var err error
-		if d, c, err = parseConfig(path); err != nil {
+		if d, c, _, err = s.parse(); err != nil {
 			return nil, err
 		}
 	}
-	t := geo.Load(c.Geo, filepath.Dir(path), c.sites(), nil, d.report)
+	dir, err := s.dir()
+	if err != nil {
+		return nil, err
+	}
+	t := geo.Load(c.Geo, dir, c.sites(), nil, d.report)
 	return t, d.err()
 }
 

@@ -78,6 +78,9 @@ func (d *director) limitGeoAtStart() {
 }
 
 func (d *director) configFile() string {
+	if d.source.mirror != nil {
+		return d.source.path
+	}
 	return filepath.Join(d.loaded.dir, filepath.Base(d.source.path))
 }
 
@@ -109,7 +112,14 @@ func (l *loaded) saveGeo(dir, configFile string) error {
 	for i := range c.Geo.Database {
 		paths = append(paths, &c.Geo.Database[i])
 	}
+	if l.Geo.OverridesText != nil {
+		c.Geo.Overrides = "" // there is no file to copy
+	}
 	err := copyGeoFiles(dir, l.dir, paths)
+	if text := l.Geo.OverridesText; text != nil && err == nil {
+		c.Geo.Overrides = geoCopyPrefix + healthmesh.Fingerprint([]byte(*text))
+		err = renameio.WriteFile(filepath.Join(dir, c.Geo.Overrides), []byte(*text), 0o600, renameio.WithTempDir(dir))
+	}
 	if l.stamp != l.geoStamp() {
 		return nil // a file has changed since it was loaded. After the next reload, saveGeo runs again
 	}

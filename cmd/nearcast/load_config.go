@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"path/filepath"
 	"reflect"
 	"slices"
 	"strings"
@@ -23,6 +22,7 @@ import (
 	"github.com/nearcast/nearcast/healthmesh/view"
 	"github.com/nearcast/nearcast/healthmesh/wire"
 	"github.com/nearcast/nearcast/internal/file"
+	"github.com/nearcast/nearcast/internal/store"
 	"github.com/nearcast/nearcast/steer"
 	"github.com/nearcast/nearcast/zones"
 )
@@ -37,6 +37,10 @@ type source struct {
 	externalDNS string // the address for the webhook
 	namesFile   string
 	healthz     string // the address for probes; "": none
+
+	// Only if path is the address of a store.
+	mirror   *mirror
+	fallback *Config // the last good copy, while the start tries the store's version
 }
 
 func (s source) announces() bool { return s.externalDNS != "" || s.namesFile != "" }
@@ -57,7 +61,8 @@ type loaded struct {
 	plan            *view.Plan          // for the whole file
 	self            *wire.Identity
 
-	dir           string // paths are relative to this absolute folder
+	dir           string      // paths are relative to this absolute folder
+	stored        store.Files // the version of the store from which it was made; nil for local files
 	regionConfigs []zones.RegionConfig
 	zoneConfigs   []zones.ZoneConfig // by position in Zones, each with its content
 	own           int                // number of Zones that are in the file; the others are members of catalogs
@@ -77,11 +82,11 @@ type refusal struct {
 // nil at the start. load reuses the parts of it that did not change.
 func (s source) load(prev *loaded) (*loaded, error) {
 	began := time.Now()
-	d, c, err := parseConfig(s.path)
+	d, c, stored, err := s.parse()
 	if err != nil {
-		return nil, refusal{errors.Join(err, explainDenied([]string{s.path}, nil)), readSince(began, prev.withTokens([]string{s.path})...)}
+		return nil, refusal{errors.Join(err, explainDenied(s.ownFile(), nil)), readSince(began, prev.withTokens(s.ownFile())...)}
 	}
-	dir, err := filepath.Abs(filepath.Dir(s.path))
+	dir, err := s.dir()
 	if err != nil {
 		return nil, err
 	}
@@ -90,8 +95,8 @@ func (s source) load(prev *loaded) (*loaded, error) {
 	if !reflect.ValueOf(c.Mesh).IsZero() {
 		c.Mesh = c.Mesh.Validate("mesh", dir, d.report)
 	}
-	l := &loaded{dir: dir}
-	l.files = []string{s.path}
+	l := &loaded{dir: dir, stored: stored}
+	l.files = s.ownFile()
 	var keys healthmesh.KeyLists
 	l.plan = &view.Plan{Directors: keys.Validate("mesh.directors", c.Mesh.Directors, d.report), GossipKey: c.Mesh.KeyFingerprint()}
 	if c.Mesh.Witnesses != nil {
@@ -113,9 +118,9 @@ func (s source) load(prev *loaded) (*loaded, error) {
 	c.validateCatalogs(d.report)
 	l.zoneConfigs = l.zones(c, d)
 	l.Config, l.own = *c, len(c.Zones)
-	l.assemble(prev.reread(), prev, d.report)
+	l.assemble(l.contentsOf(prev), prev, d.report)
 	for _, z := range l.zoneConfigs {
-		if !z.Fed && z.Content != nil { // the director itself writes copies
+		if !z.Fed && z.Content != nil && stored == nil { // the director itself writes copies
 			l.files = append(l.files, z.Content.Files()...)
 		}
 	}
@@ -365,7 +370,11 @@ func (l *loaded) geoStamp() string {
 	if l.Geo.Overrides != "" {
 		sites = l.sites()
 	}
-	return fmt.Sprintf("%v %v %s", l.Geo, sites, stampFiles(l.Geo.Files(l.dir)))
+	cfg, files := l.Geo, stampFiles(l.Geo.Files(l.dir))
+	if text := cfg.OverridesText; text != nil {
+		cfg.OverridesText, files = nil, files+healthmesh.Fingerprint([]byte(*text))
+	}
+	return fmt.Sprintf("%v %v %s", cfg, sites, files)
 }
 
 const (

@@ -12,6 +12,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/nearcast/nearcast/internal/file"
+	"github.com/nearcast/nearcast/internal/store"
 	"github.com/nearcast/nearcast/internal/valid"
 )
 
@@ -20,11 +21,11 @@ const maxConfig = 64 << 20
 
 // readConfig reads only the configuration file, for commands that send requests to a director.
 func readConfig(path string) (*Config, error) {
-	d, c, err := parseConfig(path)
+	d, c, err := parseOnly(path)
 	if err != nil {
 		return nil, err
 	}
-	if c.AdminTokenFile != "" {
+	if c.AdminTokenFile != "" && !store.IsAddress(path) {
 		c.AdminTokenFile = file.Absolute(filepath.Dir(path), c.AdminTokenFile)
 	}
 	return c, d.err()
@@ -36,6 +37,14 @@ func parseConfig(path string) (*document, *Config, error) {
 	data, err := file.Read(path, maxConfig)
 	if err != nil {
 		return nil, nil, err
+	}
+	return parseText(path, data)
+}
+
+// parseText is parseConfig for the text of a file. path is only for messages.
+func parseText(path string, data []byte) (*document, *Config, error) {
+	if len(data) > maxConfig {
+		return nil, nil, fmt.Errorf("%s: more than %d bytes", path, maxConfig)
 	}
 	d := &document{file: path}
 	var doc yaml.Node

@@ -126,7 +126,7 @@ If the key "client" names a place, the test checks all clients there, with IPv4 
 			return runPolicyTests(cmd.OutOrStdout(), args[0], tests, r, asJSON)
 		},
 	}
-	cmd.Flags().StringVarP(&path, "config", "c", "nearcast.yaml", "configuration file")
+	cmd.Flags().StringVarP(&path, "config", "c", "nearcast.yaml", configHelp)
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	return cmd
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/nearcast/nearcast/internal/store"
 	"github.com/nearcast/nearcast/steer"
 )
 
@@ -56,7 +57,7 @@ The command cannot find these mistakes:
 				return err
 			}
 			if len(r.Set.Services) == 0 {
-				return fmt.Errorf("%s has no services", path)
+				return fmt.Errorf("%s has no services", store.Shown(path))
 			}
 			if len(r.Table.Crowds()) == 0 {
 				return errNoPeople
@@ -74,7 +75,7 @@ The command cannot find these mistakes:
 		},
 	}
 	f := cmd.Flags()
-	f.StringVarP(&path, "config", "c", "nearcast.yaml", "configuration file")
+	f.StringVarP(&path, "config", "c", "nearcast.yaml", configHelp)
 	f.Float64Var(&load, "load", defaultLoad, "load of each region before a loss, as a percentage of its capacity")
 	f.BoolVar(&asJSON, "json", false, "print JSON")
 	return cmd

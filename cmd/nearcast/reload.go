@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -23,6 +24,8 @@ func (d *director) reloadLoop(ctx context.Context) error {
 		return err
 	}
 	defer w.Close()
+	defer d.source.mirror.follow(w.askReload, d.log)()
+	d.source.mirror.save(d.loaded, d.log)
 	d.saveGeo()
 	pacer := newListPacer()
 	defer pacer.due.Stop()
@@ -63,6 +66,9 @@ func (d *director) reload(ctx context.Context, by admin.Caller, acceptGeo bool) 
 		prev.table, accepted = nil, "; the geographic data was accepted"
 	}
 	why := "the configuration on disk has errors, and an older one stays in use: "
+	if d.source.mirror != nil {
+		why = "the configuration in the store has errors, and an older one stays in use: "
+	}
 	began := time.Now()
 	next, err := d.source.load(&prev)
 	if err == nil {
@@ -83,6 +89,7 @@ func (d *director) reload(ctx context.Context, by admin.Caller, acceptGeo bool) 
 		return err
 	}
 	d.tokens.Store(&next.tokens)
+	d.source.mirror.save(next, d.log)
 	d.saveGeo()
 	if next.refusedGeo != "" && next.refusedGeo != prev.refusedGeo {
 		d.log.Warn(next.refusedGeo)
@@ -213,6 +220,15 @@ func (d *director) notInUse(next *loaded) *string {
 		return nil
 	}
 	return new(strings.Join(why, "; "))
+}
+
+// notCurrent says why this director may not use the newest configuration, nil if it does.
+func (d *director) notCurrent() *string {
+	refused, away := d.refused.Load(), d.source.mirror.failure()
+	if refused != nil && away != nil {
+		return new(*away + "; " + *refused)
+	}
+	return cmp.Or(refused, away)
 }
 
 // settingsAtStart returns only what fixedOfDirector compares. The rest can be large.

@@ -14,13 +14,22 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/nearcast/nearcast/internal/file"
+	"github.com/nearcast/nearcast/internal/store"
 	"github.com/nearcast/nearcast/zones"
 )
 
 // start confines the process, and then loads the configuration with the remaining rights. So a start reports the same
 // problems as a later reload. The check command uses a dry start: it gives the same result, but makes no folder and
 // gives up the right to write.
-func (s source) start(dry bool, log *slog.Logger) (*loaded, rights, error) {
+func (s *source) start(dry bool, log *slog.Logger) (*loaded, rights, error) {
+	if store.IsAddress(s.path) {
+		return s.startFromStore(dry, log)
+	}
+	return s.confineAndLoad(dry, log)
+}
+
+// confineAndLoad is start for one version of the configuration.
+func (s source) confineAndLoad(dry bool, log *slog.Logger) (*loaded, rights, error) {
 	var keep rights
 	var confined error
 	c, dir, form := s.basics()
@@ -44,11 +53,11 @@ func (s source) start(dry bool, log *slog.Logger) (*loaded, rights, error) {
 // basics reads the settings that are needed to confine the process, such as the user and the folders. Paths are
 // relative to dir.
 func (s source) basics() (c *Config, dir string, err error) {
-	d, c, err := parseConfig(s.path)
+	d, c, _, err := s.parse()
 	if err != nil {
 		return nil, "", err
 	}
-	if dir, err = filepath.Abs(filepath.Dir(s.path)); err != nil {
+	if dir, err = s.dir(); err != nil {
 		return nil, "", err
 	}
 	s.over.apply(c)
@@ -59,11 +68,12 @@ func (s source) basics() (c *Config, dir string, err error) {
 // confine makes the process run as the configured user, with the right to write to its state folder and to the folders of copies. It returns
 // the rights that the process keeps for its checks.
 func (s source) confine(c *Config, dir string, dry bool, log *slog.Logger) (rights, error) {
-	keep, optional := s.rights(c), ""
+	folders, keep := s.allowFallback(dir, s.writable(c, dir), s.rights(c))
+	optional := ""
 	if s.agent == "" && c.Mesh.Listen == "" { // such a director can do without its state: see saveGeo
 		optional = s.stateDir(c)
 	}
-	if err := confine(c.User, s.writable(c, dir), optional, keep, dry); err != nil {
+	if err := confine(c.User, folders, optional, keep, dry); err != nil {
 		return rights{}, err
 	}
 	if c.User != "" {
@@ -79,11 +89,14 @@ func (s source) confine(c *Config, dir string, dry bool, log *slog.Logger) (righ
 // them: load reports these, and the user must not get them.
 func (s source) writable(c *Config, dir string) (folders []string) {
 	if s.agent == "" {
-		others := withTargets(append(c.ownFiles(dir), s.path))
+		others := withTargets(append(c.ownFiles(dir), s.ownFile()...))
 		folders = slices.DeleteFunc(c.copyFolders(dir), func(folder string) bool { return fileIn(folder, others) != "" })
 	}
 	if c.Mesh.Listen != "" {
 		folders = append(folders, s.stateDir(c))
+	}
+	if s.mirror != nil && s.mirror.copyFile != "" {
+		folders = append(folders, filepath.Dir(s.mirror.copyFile))
 	}
 	return folders
 }
@@ -218,7 +231,7 @@ func (l *loaded) keepSecrets(report zones.Reporter) {
 		secrets[followed(s.file)] = true
 	}
 	for i, z := range l.zoneConfigs[:l.own] {
-		if z.Content == nil {
+		if z.Content == nil || l.stored != nil && !z.Fed { // a file in a store can include no local file
 			continue
 		}
 		for _, f := range z.Content.Files() {

@@ -49,7 +49,7 @@ type overrides struct {
 
 // flags adds the flags that all nodes have.
 func (s *source) flags(cmd *cobra.Command) {
-	cmd.Flags().StringVarP(&s.path, "config", "c", "nearcast.yaml", "configuration file")
+	cmd.Flags().StringVarP(&s.path, "config", "c", "nearcast.yaml", configHelp)
 	cmd.Flags().StringVar(&s.over.mesh, "mesh", "", `address for gossip, instead of mesh.listen. "none" for an agent that only connects outwards, to mesh.connect`)
 	cmd.Flags().StringVar(&s.over.state, "state", "", "folder for the state, instead of the one in the configuration file")
 	cmd.Flags().StringVar(&s.over.name, "name", "", "name in the mesh (default: role, host and gossip port)")

@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/nearcast/nearcast/geo"
+	"github.com/nearcast/nearcast/internal/store"
 	"github.com/nearcast/nearcast/steer"
 	"github.com/nearcast/nearcast/zones"
 )
@@ -116,7 +117,7 @@ with the client subnet of one network there. It assumes that all people of the p
 		},
 	}
 	f := cmd.Flags()
-	f.StringVarP(&path, "config", "c", "nearcast.yaml", "configuration file")
+	f.StringVarP(&path, "config", "c", "nearcast.yaml", configHelp)
 	f.StringVar(&against, "against", "", "compare with this configuration file, or with the DNS server of this address or name")
 	f.StringSliceVar(&a.Down, "down", nil, "regions that nobody can connect to")
 	f.StringSliceVar(&a.Drained, "drain", nil, "regions that are drained")
@@ -148,7 +149,7 @@ type comparison func(*zones.Service) (*steer.Forecast, error)
 func baseline(after *steer.Snapshot, against string, told io.Writer) (_ comparison, gone []string, _ error) {
 	r := after.Rankings
 	crowds := r.Table.Crowds()
-	if against != "" && !isFile(against) {
+	if against != "" && !isFile(against) && !store.IsAddress(against) {
 		server, err := serverAddress(against)
 		if err != nil {
 			return nil, nil, err
@@ -161,6 +162,7 @@ func baseline(after *steer.Snapshot, against string, told io.Writer) (_ comparis
 		if err != nil {
 			return nil, nil, err
 		}
+		against = store.Shown(against)
 		if old.Table.Sum() != r.Table.Sum() {
 			crowds = old.Table.Sample() // a place of one database can have several places in the other
 		} else {

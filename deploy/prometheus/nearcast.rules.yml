@@ -197,6 +197,15 @@ groups:
           description: "Users are served, but by the old configuration. Run 'nearcast status' at this director to see what is wrong with the new files."
           runbook_url: https://github.com/nearcast/nearcast/blob/main/docs/OPERATING.md#nearcastreloadrefused
 
+      - alert: NearcastStoreFailing
+        expr: nearcast_store_failing == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot read the store of its configuration"
+          description: "Users are served, but this director gets no changes. Run 'nearcast status' at this director to see why."
+          runbook_url: https://github.com/nearcast/nearcast/blob/main/docs/OPERATING.md#nearcaststorefailing
+
       - alert: NearcastConfigurationsDiffer
         expr: |
           max by (job) (nearcast_configuration_differs) == 1
