@@ -34,8 +34,8 @@ var continentByCountry = sync.OnceValue(func() map[string]string {
 	return m
 })
 
-// continentOf returns the continent of a country, "" if it is not known.
-func continentOf(country string) string { return continentByCountry()[country] }
+// ContinentOf returns the continent of a country, "" if it is not known.
+func ContinentOf(country string) string { return continentByCountry()[country] }
 
 // centresCSV has lines "country,latitude,longitude" with the population-weighted centre of each country, from GeoNames.
 //

@@ -35,7 +35,7 @@ func (c *compiled) addCompact(d *compact.Data, v4, v6 iter.Seq[compact.Run], g *
 	for i, l := range d.Labels {
 		numbers[i+1] = g.number(Location{
 			Point: Point{float64(l.Lat) / spotUnits, float64(l.Lon) / spotUnits}, Known: true,
-			Country: l.Country, Continent: continentOf(l.Country), Subdivision: l.Subdivision,
+			Country: l.Country, Continent: ContinentOf(l.Country), Subdivision: l.Subdivision,
 		})
 	}
 	var networks4, networks6 int

@@ -196,12 +196,12 @@ func TestMeanAcrossTheDateLine(t *testing.T) {
 
 func TestCountries(t *testing.T) {
 	for country, want := range map[string]string{"US": "NA", "BR": "SA", "DE": "EU", "IN": "AS", "ZA": "AF", "AU": "OC", "AQ": "AN", "ZZ": ""} {
-		if got := continentOf(country); got != want {
+		if got := ContinentOf(country); got != want {
 			t.Errorf("%s is in %q, want %q", country, got, want)
 		}
 	}
 	for country := range centres() {
-		if continentOf(country) == "" {
+		if ContinentOf(country) == "" {
 			t.Errorf("%s has a centre and no continent", country)
 		}
 	}

@@ -100,7 +100,7 @@ func complete(l Location, exact bool) Location {
 		l.Known, l.Point = false, Point{}
 	}
 	if l.Continent == "" {
-		l.Continent = continentOf(l.Country)
+		l.Continent = ContinentOf(l.Country)
 	}
 	if !l.Known || !exact {
 		if p, ok := countryCentre(l.Country); ok {
