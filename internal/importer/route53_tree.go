@@ -224,7 +224,7 @@ func (d *draft) merge(v4, v6 *node) (*node, error) {
 	switch {
 	case v4.isLeaf() && v6.isLeaf():
 		if v4.answer().CNAME != v6.answer().CNAME {
-			return nil, errors.New("A and AAAA have different alias targets, but a name can have only one CNAME")
+			return nil, errors.New("the A and AAAA records have different alias targets, but a name can have only one CNAME")
 		}
 		if v4.answer().CNAME == "" {
 			both.records = slices.Concat(v4.records, v6.records)
