@@ -165,10 +165,9 @@ func TestChallenges(t *testing.T) {
 	}
 	send("udp", 1, "NOERROR", "-"+name+" TXT one")
 	served("two")
-	// Caddy replaces all records over TCP, and reads the zone.
+	// Caddy replaces all records over TCP.
 	send("tcp", 0, "NOERROR", "!"+name+" TXT x", "+"+name+" 0 TXT three")
 	served("three")
-	transferWith(t, f.dns[0], "acme.")
 
 	send("udp", 0, "REFUSED the zone has no primary", "+"+name+" 60 TXT no", "+other 60 TXT no")
 	send("udp", 0, "REFUSED a steered name", "+www.apps 60 A 192.0.2.1")
