@@ -29,8 +29,8 @@ const (
 // Why an update is refused. The texts are short, because a reply over UDP must have room for them.
 var (
 	unsignedUpdate = &extended{dns.ExtendedErrorCodeProhibited, "sign the update with a key of dns.keys"}
-	notAZone       = &extended{dns.ExtendedErrorCodeNotAuthoritative, "not the name of a zone of this server"}
-	steeredUpdate  = &extended{dns.ExtendedErrorCodeProhibited, "a steered name: change it in nearcast.yaml, or where it is announced"}
+	notAZone       = &extended{dns.ExtendedErrorCodeNotAuthoritative, "this server has no zone with this name"}
+	steeredUpdate  = &extended{dns.ExtendedErrorCodeProhibited, "this name belongs to a service: change it in nearcast.yaml, or where it is announced"}
 	noPrimary      = &extended{dns.ExtendedErrorCodeNotSupported, "the zone has no primary: edit its zone file, or set zones[].primaries"}
 	otherKey       = &extended{dns.ExtendedErrorCodeProhibited, "add this key to zones[].challenges.keys"}
 	nameInUse      = &extended{dns.ExtendedErrorCodeProhibited, "the zone file has records for this name, or delegates it: remove them"}

@@ -170,9 +170,9 @@ func TestChallenges(t *testing.T) {
 	served("three")
 
 	send("udp", 0, "REFUSED the zone has no primary", "+"+name+" 60 TXT no", "+other 60 TXT no")
-	send("udp", 0, "REFUSED a steered name", "+www.apps 60 A 192.0.2.1")
+	send("udp", 0, "REFUSED this name belongs to a service", "+www.apps 60 A 192.0.2.1")
 	send("udp", 0, "REFUSED a challenge is one TXT string", "+"+name+" 60 TXT two strings")
-	send("udp", 0, "REFUSED not the name of a zone", "+_acme-challenge.example.net. 60 TXT no")
+	send("udp", 0, "REFUSED this server has no zone", "+_acme-challenge.example.net. 60 TXT no")
 	if got := outcome(signedExchange("udp", f.dns[0], "", updateOf("+"+name+" 60 TXT no"))); !strings.HasPrefix(got, "REFUSED sign the update") {
 		t.Errorf("without a key: %s", got)
 	}

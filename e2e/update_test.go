@@ -119,7 +119,7 @@ func TestToolsChangeRecords(t *testing.T) {
 		t.Errorf("the transfer must have all changes, and no steered address:\n%.2000s", zone)
 	}
 	for _, change := range []string{"+www 300 A 192.0.2.7", "!www A 192.0.2.101", "+www 300 CNAME info", "+www 300 NS ns.example.net."} {
-		if got := outcome(signedExchange("udp", port, "tools.", updateOf(change))); !strings.HasPrefix(got, "REFUSED a steered name") {
+		if got := outcome(signedExchange("udp", port, "tools.", updateOf(change))); !strings.HasPrefix(got, "REFUSED this name belongs to a service") {
 			t.Errorf("%s: %s", change, got)
 		}
 	}

@@ -219,7 +219,7 @@ func (x *challengeExchanger) sendWhole(to memberlist.Node, ask bool, now time.Ti
 func (x *challengeExchanger) handle(message []byte, now time.Time) {
 	m, body, signature, err := wire.DecodeChallenges(message, now)
 	if err != nil || !x.plan().VerifyDirector(wire.ContextChallenges, body, signature) {
-		x.log.Log(slog.LevelWarn, "challenges for certificates refused: not signed by a key that the configuration lists for directors", "sender", m.From)
+		x.log.Log(slog.LevelWarn, "challenges for certificates refused: not signed by a key that the configuration lists for directors. Compare mesh.directors on all directors", "sender", m.From)
 		return
 	}
 	if !x.plan().Challenges {
@@ -293,7 +293,7 @@ func (x *challengeExchanger) publish(now time.Time) {
 func (x *challengeExchanger) save(stop <-chan struct{}) {
 	write := func(content []byte) {
 		if err := renameio.WriteFile(filepath.Join(x.o.Dir, challengesFile), content, 0o600); err != nil {
-			x.log.Log(slog.LevelError, "the challenges for certificates cannot be saved", "error", err)
+			x.log.Log(slog.LevelError, "the challenges for certificates cannot be saved: check the free space and the permissions of the state folder", "error", err)
 		}
 	}
 	for {

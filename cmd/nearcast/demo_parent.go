@@ -42,7 +42,7 @@ func (d *demo) parent(dir string, log *slog.Logger) (*director, error) {
 
 // printDelegation shows how to check the delegation. The parent's server also stands in for the resolver, because it knows all names that the check asks for.
 func (d *demo) printDelegation(w io.Writer, path string) {
-	fmt.Fprintf(w, "Check the delegation. A server at %s plays the parent zone example.com:\n", hostPort(demoParentHost, d.dns))
+	fmt.Fprintf(w, "Check the delegation. A server at %s simulates the parent zone example.com:\n", hostPort(demoParentHost, d.dns))
 	fmt.Fprintf(w, "  %s check --delegation -c %s --resolver %s --port %d\n", program(), path, hostPort(demoParentHost, d.dns), d.dns)
 	fmt.Fprintf(w, "Then add the printed records to %s, and check again.\n\n", filepath.Join(filepath.Dir(path), demoParentFile))
 }

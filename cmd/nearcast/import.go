@@ -37,8 +37,8 @@ func newImportRoute53() *cobra.Command {
 		Long: `Make a zone file and a configuration from one hosted zone of Amazon Route 53. The files have the output of "aws route53 list-resource-record-sets" as JSON,
 whole or in pages. Add the output of "aws route53 list-health-checks" to import the health checks, too. The order of the files does not matter.
 
-The command writes nearcast.yaml, the zone file, and import-report.txt. If one of them exists, it writes nothing. The report lists all that is not imported,
-that is different in nearcast, or that is guessed. If something is not imported, the command writes the files, and its exit status is 1.
+The command writes nearcast.yaml, the zone file, and import-report.txt. If one of them exists, it writes nothing. The report has three lists: NOT IMPORTED,
+DIFFERENT and GUESSED. If something is not imported, the command still writes the files, and its exit status is 1.
 docs/MOVING.md has the next steps.`,
 		Example: `  aws route53 list-resource-record-sets --hosted-zone-id Z0123456789 --output json > records.json
   aws route53 list-health-checks --output json > checks.json

@@ -29,7 +29,7 @@ func (k *check) findReference(ctx context.Context) {
 		k.want, k.source = c, "the primary "+from.Addr().String()
 		return
 	}
-	k.add(Untested, "No primary answers queries from this machine, so the directors may be behind it. Let the primaries answer this machine without a key.")
+	k.add(Untested, "No primary answers queries from this machine, so the check cannot see if the directors have the newest serial. Let the primaries answer this machine without a key.")
 	var servers []netip.AddrPort
 	for _, s := range k.findChildren(ctx) {
 		if s.ours || k.want.soa == nil {

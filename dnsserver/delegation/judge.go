@@ -194,7 +194,7 @@ func (k *check) failures(s *server) string {
 		case err == errNoRoute:
 			k.add(Untested, "This machine has no %s route to the addresses that show \"not tested\". Run the check on a machine that has one.", family(s.addr))
 		case k.blocked(s.addr, transport):
-			k.add(Untested, "No server answers this machine over %s and %s, also none of the parent zone. Run the check from another network.", family(s.addr), strings.ToUpper(transport))
+			k.add(Untested, "No server answers this machine over %s and %s, not even a server of the parent zone. Run the check from another network.", family(s.addr), strings.ToUpper(transport))
 		default:
 			failed = append(failed, fmt.Sprintf("%s (%v)", strings.ToUpper(transport), err))
 		}

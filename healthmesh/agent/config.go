@@ -160,7 +160,7 @@ func (c BackendsConfig) validateDNS(key string, report valid.Reporter) {
 
 func (c BackendsConfig) validateURL(key string, report valid.Reporter) {
 	if u, err := url.Parse(c.URL); c.URL != "" && (err != nil || u.Hostname() == "" || u.Scheme != "http" && u.Scheme != "https") {
-		report(key+".url", "not such a URL", "http:// or https:// with a host") // the value can have a password
+		report(key+".url", "an invalid URL (not shown)", "http:// or https:// with a host") // the value can have a password
 	}
 }
 

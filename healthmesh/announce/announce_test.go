@@ -165,7 +165,7 @@ func TestAnOldFileWaitsForATouch(t *testing.T) {
 		modified time.Duration
 		names    int
 	}{{-time.Hour, 3}, {-time.Hour, 3}, {time.Hour, 1}} {
-		if err := errors.Join(os.Chtimes(path, noon, noon.Add(c.modified)), source.AnnounceFile(path)); err != nil || len(b.Lists()["eu"].Live()) != c.names || log.Count("touch it") != 1 {
+		if err := errors.Join(os.Chtimes(path, noon, noon.Add(c.modified)), source.AnnounceFile(path)); err != nil || len(b.Lists()["eu"].Live()) != c.names || log.Count("run touch on it") != 1 {
 			t.Errorf("%+v: %v %+v\n%s", c, err, b.Lists()["eu"], log)
 		}
 	}

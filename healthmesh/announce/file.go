@@ -116,7 +116,7 @@ func (s *Source) AnnounceFile(path string) error {
 	s.file, s.modified = records, modified
 	if isFirst && list.By != s.Store.node && list.Time.After(modified) {
 		if !slices.EqualFunc(records, list.Live(), Record.Equal) {
-			s.Log.Warn("the file is not announced, because another agent has announced other names after it was written. Copy the file of that agent. To announce this file, touch it",
+			s.Log.Warn("the file is not announced, because it is older than the names that another agent has announced. Copy the file of that agent. Or, to announce this file, run touch on it",
 				"file", path, "agent", list.By)
 		}
 		return nil

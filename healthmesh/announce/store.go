@@ -110,7 +110,7 @@ func (s *Store) Merge(l *List, own bool) {
 		return
 	}
 	if _, err := s.replace(l, old.Live()); err != nil {
-		s.log.Error("another node has replaced a change of the announced names, and it cannot be made again", "error", err)
+		s.log.Error("another node has undone a change of the announced names, and this agent cannot repeat the change", "error", err)
 	}
 }
 

@@ -212,12 +212,12 @@ func (z *route53) noteZone() {
 	z.note(Guessed, "listen, mesh", "the addresses are for a trial on one machine")
 	for _, key := range slices.Sorted(maps.Keys(z.seen)) {
 		if s := z.seen[key]; s.HealthCheckId != "" && !z.imported[s.HealthCheckId] && z.checks[s.HealthCheckId].Id == "" {
-			z.note(Differs, key, "no file has its health check %q", s.HealthCheckId)
+			z.note(Differs, key, "no input file has its health check %q", s.HealthCheckId)
 		}
 	}
 	for _, id := range slices.Sorted(maps.Keys(z.checks)) {
 		if !z.imported[id] {
-			z.note(Differs, fmt.Sprintf("health check %q", id), "no service has it, so no agent makes it")
+			z.note(Differs, fmt.Sprintf("health check %q", id), "no service uses it, so no agent runs it")
 		}
 	}
 	if len(z.services) == 0 {
@@ -226,7 +226,7 @@ func (z *route53) noteZone() {
 	z.note(Guessed, "regions", "each has the capacity %d, and no load. Route 53 knows neither", guessedCapacity)
 	z.note(Differs, "regions", "run an agent for each region. If only some regions of a service have agents, the others get no clients")
 	if slices.ContainsFunc(z.services, func(s service) bool { return s.checks != nil }) {
-		z.note(Differs, "health checks", "your agents make them, so your firewalls must let the agents in. Agents check each address of a record. "+
-			"A check without \"host\" sends the name of the service. The times are those of Route 53: the defaults of nearcast find a failure sooner")
+		z.note(Differs, "health checks", "your agents run them, so your firewalls must let the agents in. Agents check each address of a record. "+
+			"A check without \"host\" sends the name of the service. The import keeps the intervals and timeouts of Route 53. The defaults of nearcast find a failure sooner")
 	}
 }

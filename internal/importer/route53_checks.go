@@ -97,7 +97,7 @@ func (d *draft) checksOf(leaves []*node) (checks []check) {
 		d.note(Missing, `the records have %d different health checks, but a service can have only %d. The records are imported. Write a "check" for the service`, len(checks), maxChecks)
 		return nil
 	case len(checks) > 1:
-		d.note(Differs, "the records have different health checks. Agents make all of them at each endpoint, and one success is enough (need: any)")
+		d.note(Differs, "the records have different health checks. Agents run all of them at each endpoint, and one success is enough (need: any)")
 	}
 	for _, h := range found {
 		d.checkIDs = append(d.checkIDs, h.set.HealthCheckId)

@@ -97,7 +97,7 @@ func (p *plan) groups(n *node) (all []group, _ error) {
 				return nil, err
 			}
 			if len(g) > 1 && b.to.isChecked() {
-				p.note(Differs, "if an endpoint of %s fails, all other endpoints share its clients. Route 53 keeps them in this group", b.AliasTarget.DNSName)
+				p.note(Differs, "if an endpoint of %s fails, all other endpoints share its clients. Route 53 keeps these clients in this group", b.AliasTarget.DNSName)
 			}
 			if *b.Weight == 0 {
 				standby = standby.with(g, 1)
@@ -107,7 +107,7 @@ func (p *plan) groups(n *node) (all []group, _ error) {
 		}
 		for _, g := range []group{active, standby} {
 			if len(g) > 1 {
-				p.notes = append(p.notes, Note{Differs, "weighted records", "a client network keeps its answer, and the weights share the networks. Route 53 chooses anew for each query"})
+				p.notes = append(p.notes, Note{Differs, "weighted records", "a client network keeps its answer, and the weights decide how many networks get each answer. Route 53 chooses again for each query"})
 			}
 			if g != nil {
 				all = append(all, g.normal())

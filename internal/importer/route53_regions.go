@@ -116,7 +116,7 @@ func (z *route53) regionOf(l *node) region {
 	if l.several {
 		id = "multivalue"
 	}
-	return newRegion(id, 0, 0, Guessed, "the name is from the records, and the place is unknown. The location [0, 0] decides no answer. Make sure that its endpoints are in one place")
+	return newRegion(id, 0, 0, Guessed, "the name is from the records, and the place is unknown. The location [0, 0] has no effect on the answers. Make sure that its endpoints are in one place")
 }
 
 // placesOf returns the place of each latency or geoproximity record.

@@ -82,7 +82,7 @@ func TestNotes(t *testing.T) {
 		{checked("tcp", "not"), Missing, "is inverted", ""},
 		{checked("tcp", "sum"), Missing, `"CALCULATED"`, ""},
 		{checked("tcp", "gone"), Missing, "is in no file", ""},
-		{nil, Differs, `health check "web": no service has it`, ""},
+		{nil, Differs, `health check "web": no service uses it`, ""},
 	} {
 		r, err := Route53([]Input{{"records", []byte(pageOf("", append(c.sets, soa)...))}, {"checks", []byte(testChecks)}})
 		if err != nil {

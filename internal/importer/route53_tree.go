@@ -196,7 +196,7 @@ func (w *walk) target(s *recordSet, below bool) (n *node, err error) {
 	case own != nil:
 		w.notes = append(w.notes, Note{Missing, s.String(), "its health check counts for a whole group of records. nearcast checks only single endpoints"})
 	case !alias.EvaluateTargetHealth && n.isChecked():
-		w.note(Differs, "if all endpoints of %s fail, their clients get other endpoints. Route 53 keeps them there, because EvaluateTargetHealth is false", alias.DNSName)
+		w.note(Differs, "if all endpoints of %s fail, their clients get other endpoints. Route 53 keeps these clients at the failed endpoints, because EvaluateTargetHealth is false", alias.DNSName)
 	}
 	return n, nil
 }
@@ -247,7 +247,7 @@ func (d *draft) merge(v4, v6 *node) (*node, error) {
 				return nil, err
 			}
 		} else if b.to.leaves()[0].answer().CNAME == "" {
-			d.note(Differs, "the clients of the record %q get no IPv6 address. Route 53 gives them the AAAA record of another one", b.SetIdentifier)
+			d.note(Differs, "the clients of the record %q get no IPv6 address. Route 53 gives them another AAAA record of this name", b.SetIdentifier)
 		}
 	}
 	return &both, nil

@@ -32,7 +32,7 @@ type etcd struct {
 func (s *Store) openEtcd(address string) error {
 	hosts, prefix, _ := strings.Cut(address, "/")
 	if strings.Contains(address, "?") {
-		return errors.New("etcd takes no query")
+		return errors.New(`etcd takes no query: remove "?" and the text after it`)
 	}
 	if s.client.token.path != "" {
 		return fmt.Errorf("etcd takes no token: use %s", LoginVariable)

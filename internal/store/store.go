@@ -142,7 +142,7 @@ func (s *Store) Fetch(ctx context.Context, named func(name, text string) []strin
 		case <-ctx.Done(): // the next reading fails
 		}
 	}
-	return nil, fmt.Errorf("%s: the files change from each reading to the next", s.Address)
+	return nil, fmt.Errorf("%s: the files change from each reading to the next. They must be the same twice in a row: see if a program keeps changing them", s.Address)
 }
 
 func texts(entries map[string]entry) Files {
@@ -205,7 +205,7 @@ func (s *Store) getAll(ctx context.Context, get getter, names []string, size *at
 			case errors.Is(err, ErrMissing):
 				return nil
 			case err != nil && name != s.Main:
-				return fmt.Errorf("the file %q beside it: %w", name, err)
+				return fmt.Errorf("the file %q, which the configuration needs: %w", name, err)
 			case err != nil:
 				return err
 			case size.Add(int64(len(e.text))) > maxBytes:

@@ -26,7 +26,7 @@ keys: []
 
 # Runs external-dns beside each agent. It finds names in the cluster, and the agent announces them.
 externalDNS:
-  # true also gives external-dns the right to read the sources in all namespaces.
+  # true also gives external-dns the right to read the objects that "sources" lists, in all namespaces.
   enabled: false
   # The version decides the prefix of the annotations:
   #   before v0.22.0: external-dns.alpha.kubernetes.io/

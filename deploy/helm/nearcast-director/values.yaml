@@ -22,7 +22,7 @@ keysSecret: ""
 # TSIG keys. Its files appear beside nearcast.yaml.
 sharedSecret: ""
 
-# Required. One entry for each director. Each gets a pod and a load balancer. Add and remove entries only at the end.
+# Required. One entry for each director. Each gets a pod and a load balancer. Add and remove entries only at the end of the list.
 #   - host: ns1.geo.example.com   # its name in the NS records
 #     address: 192.0.2.1          # a fixed address that you have reserved for its load balancer
 #     key: ns1.key                # its private key in keysSecret
@@ -37,7 +37,7 @@ service:
   # true makes two Services with the same address, one for UDP and one for TCP. Some load balancers need this.
   splitProtocols: false
 
-# The volume of each director. It has the orders, the last known health, and the announced names.
+# The volume of each director. It has the orders (such as drain), the last known health, and the announced names.
 state:
   # The size of the volume.
   size: 1Gi
