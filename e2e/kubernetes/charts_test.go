@@ -215,6 +215,22 @@ func TestServicesOfDirectors(t *testing.T) {
 	}
 }
 
+// An update or a drain stops the next pod as soon as a new one is ready. So a new pod must get its traffic some time before that.
+func TestPodsStopOneAtATime(t *testing.T) {
+	_, director, agent := example(t)
+	for _, r := range []release{director, agent} {
+		objects, _ := r.mustRender(t)
+		if p := makePods(t, objects)[0].Spec.Containers[0].ReadinessProbe; p == nil || p.InitialDelaySeconds < 15 {
+			t.Errorf("a pod of %s is ready at once", r.name)
+		}
+		for _, s := range all[*corev1.Service](objects) {
+			if !s.Spec.PublishNotReadyAddresses {
+				t.Errorf("%s has no pod until this pod is ready", s.Name)
+			}
+		}
+	}
+}
+
 // external-dns can read its sources, and nothing else.
 func TestExternalDNS(t *testing.T) {
 	_, _, agent := example(t)

@@ -13,8 +13,6 @@ spec:
   # No Service has this name, because nobody connects to an agent. Older clusters require the field.
   serviceName: {{ $name }}
   podManagementPolicy: Parallel
-  # Time for a new agent to report, before an update stops the next one.
-  minReadySeconds: 15
   selector:
     matchLabels: {{- include "nearcast-agent.selector" . | nindent 6 }}
   template:
@@ -53,6 +51,12 @@ spec:
             failureThreshold: 60
           livenessProbe:
             httpGet: {path: /healthz, port: healthz}
+            timeoutSeconds: 5
+          readinessProbe:
+            httpGet: {path: /healthz, port: healthz}
+            # Time for a new agent to report, before an update or a drain stops the next one.
+            # minReadySeconds cannot do this: disruption budgets ignore it, and many versions of Kubernetes ignore it with Parallel.
+            initialDelaySeconds: 15
             timeoutSeconds: 5
           securityContext: {{- include "nearcast-agent.restricted" . | nindent 12 }}
           resources: {{- toYaml .Values.resources | nindent 12 }}

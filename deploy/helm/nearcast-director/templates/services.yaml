@@ -32,6 +32,8 @@ spec:
   loadBalancerIP: {{ quote $director.address }}
   ipFamilies: [{{ contains ":" $director.address | ternary "IPv6" "IPv4" }}]
   externalTrafficPolicy: {{ $.Values.service.externalTrafficPolicy }}
+  # No other pod can take this traffic. Readiness only decides when the next director may stop.
+  publishNotReadyAddresses: true
   selector:
     {{- include "nearcast-director.selector" $ | nindent 4 }}
     statefulset.kubernetes.io/pod-name: {{ $name }}-{{ $i }}

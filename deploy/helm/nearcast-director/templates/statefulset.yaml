@@ -13,8 +13,6 @@ spec:
   serviceName: {{ $name }}-mesh
   # A director that cannot start must not block the start of the others. Updates still replace one pod at a time.
   podManagementPolicy: Parallel
-  # Time for the load balancer and the agents to find a new pod, before an update stops the next one.
-  minReadySeconds: 60
   selector:
     matchLabels: {{- include "nearcast-director.selector" . | nindent 6 }}
   template:
@@ -56,6 +54,9 @@ spec:
             timeoutSeconds: 5
           readinessProbe:
             httpGet: {path: /readyz, port: admin}
+            # Time for the load balancer and the agents to find a new pod, before an update or a drain stops the next one.
+            # minReadySeconds cannot do this: disruption budgets ignore it, and many versions of Kubernetes ignore it with Parallel.
+            initialDelaySeconds: 60
             periodSeconds: 5
             timeoutSeconds: 5
           securityContext: {{- include "nearcast-director.restricted" . | nindent 12 }}
