@@ -95,7 +95,6 @@ func prepare(t *testing.T, dir string, objects []metav1.Object, pod *corev1.Pod,
 
 // checkConfig runs "nearcast check" with the flags of a node. A warning about the configuration is an error.
 func checkConfig(t *testing.T, args []string) {
-	args = slices.DeleteFunc(args, regexp.MustCompile(`^--(healthz|external-dns)=`).MatchString) // check lacks these flags, but TestGuideRuns uses them
 	out, err := exec.Command(nearcast, append([]string{"check"}, args[1:]...)...).CombinedOutput()
 	if err != nil || regexp.MustCompile(`(?m)^warning: \S+nearcast.yaml`).Match(out) {
 		t.Errorf("nearcast check %v: %v\n%s", args[1:], err, out)
