@@ -10,6 +10,8 @@ metadata:
   namespace: shop
 spec:
   replicas: 2
+  # An update must not stop the old pods before the agents know the new ones. The DNS of the cluster can be 30 s late.
+  minReadySeconds: 40
   selector:
     matchLabels: {app: web}
   template:
