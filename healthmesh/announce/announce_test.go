@@ -171,6 +171,24 @@ func TestAnOldFileWaitsForATouch(t *testing.T) {
 	}
 }
 
+// A reload can allow other names of an old file. The file is still old.
+func TestAnOldFileWaitsAfterAReload(t *testing.T) {
+	a, b, path := agentStore("a", noon), agentStore("b", noon), filepath.Join(t.TempDir(), "names.yaml")
+	announce(t, a, "eu", names(0, 3))
+	send(t, a, b, "eu")
+	text := "[{name: old, addresses: [192.0.2.1]}, {name: older, addresses: [192.0.2.1]}]"
+	if err := errors.Join(os.WriteFile(path, []byte(text), 0o600), os.Chtimes(path, noon, noon.Add(-time.Hour))); err != nil {
+		t.Fatal(err)
+	}
+	source := &Source{Store: b, Region: "eu", Log: new(testhelp.Log).Logger()}
+	for allowed := range 3 {
+		source.Admit = func(r []Record) ([]Record, []string) { return r[:allowed], nil }
+		if err := source.AnnounceFile(path); err != nil || b.Lists()["eu"].By != "a" {
+			t.Fatalf("%d names allowed: %v %+v", allowed, err, b.Lists()["eu"])
+		}
+	}
+}
+
 func TestDisk(t *testing.T) {
 	dir, log := t.TempDir(), new(testhelp.Log)
 	s, stop := Open(dir, "a", log.Logger()), make(chan struct{})

@@ -110,12 +110,12 @@ func (s *Source) AnnounceFile(path string) error {
 	records, problems := s.admit(records, list.Live())
 	s.logProblems(problems)
 	isFirst := s.modified.IsZero()
-	if modified.Equal(s.modified) && slices.EqualFunc(records, s.file, Record.Equal) {
+	if modified.Equal(s.modified) && (s.isOld || slices.EqualFunc(records, s.file, Record.Equal)) {
 		return nil
 	}
-	s.file, s.modified = records, modified
+	s.file, s.modified, s.isOld = records, modified, false
 	if isFirst && list.By != s.Store.node && list.Time.After(modified) {
-		if !slices.EqualFunc(records, list.Live(), Record.Equal) {
+		if s.isOld = !slices.EqualFunc(records, list.Live(), Record.Equal); s.isOld {
 			s.Log.Warn("the file is not announced, because it is older than the names that another agent has announced. Copy the file of that agent. Or, to announce this file, run touch on it",
 				"file", path, "agent", list.By)
 		}

@@ -27,6 +27,7 @@ type Source struct {
 	// AnnounceFile owns these.
 	file     []Record  // what the file said last
 	modified time.Time // of the file; zero before it was read
+	isOld    bool      // another agent has newer names, so the file waits until it changes
 }
 
 // admit returns the allowed parts of some records, sorted, and logs new problems. The names that are announced already come first: a new name must not push them out.
