@@ -122,10 +122,12 @@ func TestAListFromABackupLoses(t *testing.T) {
 		announce(t, backup, "eu", names(0, i+1))
 	}
 	announce(t, a, "eu", names(7, 8))
-	send(t, a, b, "eu")
-	send(t, backup, b, "eu")
-	if l := b.Lists()["eu"]; l.Version.Number != 6 || !slices.EqualFunc(l.Live(), names(7, 8), Record.Equal) {
-		t.Errorf("%+v", l)
+	for _, s := range []*Store{b, Open("", "just-started", slog.New(slog.DiscardHandler))} {
+		send(t, a, s, "eu")
+		send(t, backup, s, "eu")
+		if l := s.Lists()["eu"]; l.Version.Number != 6 || !slices.EqualFunc(l.Live(), names(7, 8), Record.Equal) {
+			t.Errorf("%s: %+v", s.node, l)
+		}
 	}
 }
 

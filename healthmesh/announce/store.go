@@ -106,10 +106,14 @@ func (s *Store) Merge(l *List, own bool) {
 		return
 	}
 	s.put(l)
-	if !own || s.clock == nil || !l.undoes(old, s.clock()) {
+	now := old.Time // an agent that has just started knows no later time of the directors
+	if s.clock != nil {
+		now = s.clock()
+	}
+	if !own || !l.undoes(old, now) {
 		return
 	}
-	if _, err := s.replace(l, old.Live()); err != nil {
+	if _, err := s.replace(l, old.Live(), now); err != nil {
 		s.log.Error("another node has undone a change of the announced names, and this agent cannot repeat the change", "error", err)
 	}
 }
@@ -150,12 +154,11 @@ func (s *Store) Announce(region string, change func(live []Record) []Record) (un
 		return 0, ErrNotCurrent
 	}
 	base := s.Lists().Of(region)
-	return s.replace(base, change(base.Live()))
+	return s.replace(base, change(base.Live()), s.clock())
 }
 
 // replace writes the list that follows base, unless nothing changes. The caller has mu.
-func (s *Store) replace(base *List, wanted []Record) (unconfirmed int, err error) {
-	now := s.clock()
+func (s *Store) replace(base *List, wanted []Record, now time.Time) (unconfirmed int, err error) {
 	records, unconfirmed := base.replace(wanted, now)
 	if slices.EqualFunc(records, base.Records, Record.Equal) {
 		return 0, nil
