@@ -11,7 +11,7 @@ regions:
     capacity: 100        # 2 pods
     max_capacity: 1000   # 20 pods
     backends: &backends
-      dns: web-pods.shop.svc.cluster.local
+      dns: web-pods.shop.svc.cluster.local.   # with the final dot
       port: 8080
       capacity: 50       # requests per second for each pod
       check: {type: http}

@@ -186,7 +186,7 @@ func serveClusterDNS(t *testing.T, name string, pods []*corev1.Pod, ready *atomi
 		reply, q := new(dns.Msg).SetReply(m), m.Question[0]
 		reply.Authoritative = true
 		for _, pod := range pods[:ready.Load()] {
-			if q.Name == name+"." && q.Qtype == dns.TypeA {
+			if q.Name == name && q.Qtype == dns.TypeA {
 				reply.Answer = append(reply.Answer, &dns.A{Hdr: dns.RR_Header{Name: q.Name, Rrtype: dns.TypeA, Class: dns.ClassINET}, A: net.ParseIP(pod.Status.PodIP)})
 			}
 		}
@@ -239,7 +239,7 @@ func TestGuideRuns(t *testing.T) {
 		t.Errorf("%s is not headless", headless.Name)
 	}
 	server := serveClusterDNS(t, backends.DNS, selectPods(pods[home], headless.Namespace, headless.Spec.Selector), &ready)
-	addresses = append(addresses, "dns: "+backends.DNS, "dns: "+backends.DNS+"\n      server: "+server)
+	addresses = append(addresses, "dns: "+backends.DNS, "server: "+server+"\n      dns: "+backends.DNS)
 
 	dir := t.TempDir()
 	for _, region := range regions {
