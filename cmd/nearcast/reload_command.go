@@ -15,7 +15,8 @@ func newReload() *cobra.Command {
 		Use:   "reload",
 		Short: "Make a director read its files now, and show the result",
 		Long: `Make one director read its files now. If they have errors, the command prints them and fails, and the director keeps its old configuration.
-The command also fails if a change needs a restart. You need this command only to see the result: all nodes reload by themselves when a file changes.`,
+The command also fails if a change needs a restart, or waits for "nearcast accept geo".
+You need this command only to see the result: all nodes reload by themselves when a file changes.`,
 		Example: `  nearcast reload -c nearcast.yaml
   nearcast reload --server 192.0.2.1:8053 --token-file ann.token`,
 		Args: cobra.NoArgs,
