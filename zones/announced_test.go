@@ -159,3 +159,17 @@ func TestANameHidesNoWildcard(t *testing.T) {
 		}
 	}
 }
+
+func TestAWildcardStopsAtASmallerSubtree(t *testing.T) {
+	base := announcingSet(t)
+	us, eu := base.Gate("us-east"), base.Gate("eu-west")
+	us.Admit(Announcement{Name: "*.geo.example.com", Targets: []string{"203.0.113.1"}})
+	eu.Admit(Announcement{Name: "a.lb.geo.example.com", Targets: []string{"a.elb.example.net"}})
+	set, _ := base.With([]*Gate{eu, us})
+	for name, want := range map[string]Kind{"x": Wildcard, "a.lb": Exact, "x.lb": Missing, "x.a.lb": Missing} {
+		wire, _ := wireName(name + ".geo.example.com.")
+		if got := set.Find([]byte(wire)).Kind; got != want {
+			t.Errorf("%s: %v, want %v", name, got, want)
+		}
+	}
+}

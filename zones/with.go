@@ -89,12 +89,24 @@ func (s *Set) addName(base *Set, key string, svc *Service) {
 	for _, up := range missing {
 		delete(s.names, up)
 	}
+	if top != key {
+		s.stopAtSubtrees(key, svc.Subtree)
+	}
 	switch n := s.names[top]; {
 	case cover.Kind != Wildcard:
 	case top == key:
 		n.star = cover.Node
 	default:
 		n.Sets, n.Service = cover.Node.Sets, cover.Node.Service
+	}
+}
+
+// stopAtSubtrees keeps an announced wildcard out of smaller subtrees. They can belong to other regions.
+func (s *Set) stopAtSubtrees(wildcard string, own *Subtree) {
+	for _, t := range s.Subtrees {
+		if m := s.Find([]byte(t.wire)); t != own && m.Kind == Wildcard && m.Node == s.names[wildcard] {
+			s.names[t.wire], s.labels = m.Zone.empty, max(s.labels, dns.CountLabel(t.Under))
+		}
 	}
 }
 
