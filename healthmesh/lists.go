@@ -217,7 +217,9 @@ func (x *listExchanger) handleExchange(message []byte) {
 		}
 	}
 	if region == "" && e.Nonce == x.nonce && (len(behind) == 0 || x.o.Role == roleAgent && !behind[x.o.Region]) {
-		x.store.SetCurrent(e.Time)
+		if !x.isCurrent() || e.Time.Sub(x.o.Wall()).Abs() < clockPause { // one director with a wrong clock must not give its time to all agents
+			x.store.SetCurrent(e.Time)
+		}
 		x.nonce, x.timed = newNonce(), time.Now()
 	}
 	if p, ok := x.peer(e.From); ok && e.Step < stepLast && (len(newer) > 0 || e.Step == stepVersions && len(behind) > 0) {
