@@ -145,12 +145,15 @@ func Test_an_agent_writes_no_list_of_another_region(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	conn, err := tls.Dial("tcp", m.addr, config)
+	conn, err := net.Dial("tcp", m.addr)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	tunnel, err := thief.open(context.Background(), conn)
+	if _, err := conn.Write([]byte("\r\n\r\n\x00\r\nQUIT\n\x21\x11\x00\x0c" + "from" + "to  " + "\x04\x00\x1f\x0b")); err != nil { // it comes through a load balancer
+		t.Fatal(err)
+	}
+	tunnel, err := thief.open(context.Background(), tls.Client(conn, config))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,12 +1,14 @@
 package healthmesh
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/ed25519"
 	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -210,6 +212,30 @@ func (s *tunnels) open(ctx context.Context, conn *tls.Conn) (*tunnel, error) {
 	return t, nil
 }
 
+// A proxiedConn skips a header of the PROXY protocol, version 2, if the connection begins with one. Some load balancers can send it only on all their ports.
+// Nothing in the header is believed.
+type proxiedConn struct {
+	net.Conn
+	rest io.Reader // nil before the first Read
+}
+
+func (c *proxiedConn) Read(b []byte) (int, error) {
+	if c.rest == nil {
+		head := make([]byte, 16) // the signature, two bytes for the kind, and the length of the rest. The first message of TLS is longer
+		if _, err := io.ReadFull(c.Conn, head); err != nil {
+			return 0, err
+		}
+		c.rest = io.MultiReader(bytes.NewReader(head), c.Conn)
+		if bytes.HasPrefix(head, []byte("\r\n\r\n\x00\r\nQUIT\n")) {
+			c.rest = c.Conn
+			if _, err := io.CopyN(io.Discard, c.Conn, int64(binary.BigEndian.Uint16(head[14:]))); err != nil {
+				return 0, err
+			}
+		}
+	}
+	return c.rest.Read(b)
+}
+
 // accept serves the agents that connect to a director, until ctx ends.
 func (s *tunnels) accept(ctx context.Context, ln net.Listener, config *tls.Config) {
 	defer context.AfterFunc(ctx, func() { _ = ln.Close() })()
@@ -234,7 +260,7 @@ func (s *tunnels) accept(ctx context.Context, ln net.Listener, config *tls.Confi
 			continue
 		}
 		serving.Go(func() {
-			t, err := s.open(ctx, tls.Server(conn, config))
+			t, err := s.open(ctx, tls.Server(&proxiedConn{Conn: conn}, config))
 			mu.Lock()
 			handshakes.Remove(place)
 			mu.Unlock()
