@@ -102,13 +102,17 @@ func (req *request) readAdditional(q []byte, at, head, end int, last bool) {
 			req.broken = true
 		}
 	case dns.TypeTSIG:
-		rr, _, err := dns.UnpackRR(q[:end], at)
-		tsig, ok := rr.(*dns.TSIG)
-		if err != nil || !ok || !last || skipName(q, head+10) == 0 || !isComplete(tsig) {
+		if !last {
 			req.broken = true
 			return
 		}
-		req.tsig = tsig
+		rr, _, err := dns.UnpackRR(q[:end], at)
+		tsig, ok := rr.(*dns.TSIG)
+		if err != nil || !ok || skipName(q, head+10) == 0 || !isComplete(tsig) {
+			req.broken = true
+			return
+		}
+		req.tsig, req.tsigAt = tsig, at
 	}
 }
 
@@ -119,7 +123,7 @@ func (req *request) readRecord(q []byte, at, head, end int) {
 	case dns.TypeOPT:
 		req.broken = true
 	case dns.TypeSOA:
-		if req.v.qtype != dns.TypeIXFR {
+		if req.v.qtype != dns.TypeIXFR || isUpdate(q) {
 			return
 		}
 		rr, _, err := dns.UnpackRR(q[:end], at)

@@ -72,6 +72,7 @@ type request struct {
 	class     uint16
 	serial    *dns.SOA  // the client's version of a zone; nil if there is none
 	tsig      *dns.TSIG // the query's, nil if it is not signed
+	tsigAt    int       // where it begins in the packet
 	tsigError uint16    // why the signature is not valid, 0 if it is
 	key       *key      // the key of the signature
 	mac       string    // the MAC that the next signature covers: first the query's, then the last message's
@@ -151,7 +152,7 @@ func (req *request) hides(zone *zones.Zone) bool {
 // trusts tells if the query q has a valid signature from a configured key.
 func (req *request) trusts(q []byte) bool {
 	req.mac = req.tsig.MAC
-	req.key, req.tsigError = req.batch.Settings.verify(q, req.tsig)
+	req.key, req.tsigError = req.batch.Settings.verify(q[:req.tsigAt], req.tsig)
 	return req.tsigError == 0
 }
 

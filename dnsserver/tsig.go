@@ -1,7 +1,6 @@
 package dnsserver
 
 import (
-	"bytes"
 	"context"
 	"crypto/hmac"
 	"crypto/sha256"
@@ -12,6 +11,7 @@ import (
 	"errors"
 	"fmt"
 	"hash"
+	"slices"
 	"strings"
 	"time"
 
@@ -140,14 +140,14 @@ func (k *key) read(path string) error {
 	return err
 }
 
-// verify returns the key that signed the packet q, whose TSIG record is t. If the signature is not valid, it returns
+// verify returns the key that signed a packet. q is the part before its TSIG record t. If the signature is not valid, it returns
 // the TSIG error (RFC 8945, section 5.2), or FORMERR.
 func (s *Settings) verify(q []byte, t *dns.TSIG) (k *key, problem uint16) {
 	k = s.keys[dns.CanonicalName(t.Hdr.Name)]
 	if k == nil || k.algorithm != dns.CanonicalName(t.Algorithm) {
 		return nil, dns.RcodeBadKey
 	}
-	switch err := dns.TsigVerifyWithProvider(bytes.Clone(q), k, "", false); { // it changes the packet
+	switch err := (signedPart{k, q}).verify(t); {
 	case err == nil:
 		return k, 0
 	case errors.Is(err, errLength):
@@ -158,6 +158,28 @@ func (s *Settings) verify(q []byte, t *dns.TSIG) (k *key, problem uint16) {
 		return k, dns.RcodeBadTime
 	}
 	return nil, dns.RcodeBadSig
+}
+
+// A signedPart is the part of a packet before its TSIG record. miekg/dns unpacks all records of a message to verify it. For a long update this can take 200 ms, and
+// the sender needs only the name of a key. So miekg/dns gets a message without the records, and Verify puts them back.
+type signedPart struct {
+	*key
+	packet []byte
+}
+
+func (p signedPart) verify(t *dns.TSIG) error {
+	short, err := (&dns.Msg{Extra: []dns.RR{t}}).Pack()
+	if err != nil {
+		return err
+	}
+	return dns.TsigVerifyWithProvider(short, p, "", false)
+}
+
+// Verify implements dns.TsigProvider. short has a header with the original ID, and then the fields of t that are signed (RFC 8945, section 4.3).
+func (p signedPart) Verify(short []byte, t *dns.TSIG) error {
+	whole := slices.Concat(short[:2], p.packet[2:], short[headerLen:])
+	binary.BigEndian.PutUint16(whole[10:], binary.BigEndian.Uint16(whole[10:])-1) // t does not count
+	return p.key.Verify(whole, t)
 }
 
 // signTSIG signs the reply b to a signed query. b has only the reply. If the query's signature was not valid, the reply

@@ -51,8 +51,7 @@ func isUpdate(q []byte) bool { return int(q[2]&maskOpcode)>>3 == dns.OpcodeUpdat
 
 // update refuses an update, or accepts it. Then req.accepted is set, and the reply is not ready yet. The signature has been verified.
 func (req *request) update() *zones.Zone {
-	var m dns.Msg
-	if m.Unpack(req.packet) != nil || req.v.qtype != dns.TypeSOA { // RFC 2136, section 3.1.1
+	if req.v.qtype != dns.TypeSOA { // RFC 2136, section 3.1.1
 		req.reply.Rcode = dns.RcodeFormatError
 		return nil
 	}
@@ -64,6 +63,11 @@ func (req *request) update() *zones.Zone {
 	}
 	if req.key == nil { // a primary that trusts the addresses of directors would take it
 		req.refuse(unsignedUpdate)
+		return zone
+	}
+	var m dns.Msg
+	if m.Unpack(req.packet) != nil { // only now: compressed names can make it 500 times as large
+		req.reply.Rcode = dns.RcodeFormatError
 		return zone
 	}
 	u := &update{request: req, zone: zone}
