@@ -305,7 +305,7 @@ func (l *tcpListener) read(c *tcpConn, in *bufio.Reader) ([]byte, error) {
 
 // readLong reads a message that is longer than any query. It must be an update: tools send up to a thousand changes in one.
 func (l *tcpListener) readLong(in *bufio.Reader, n int) ([]byte, error) {
-	if len(l.s.settings().fed) > 0 {
+	if len(l.s.settings().keys) > 0 { // without keys, no update is valid
 		if head, err := in.Peek(headerLen); err == nil && isUpdate(head) {
 			q := make([]byte, n)
 			_, err := io.ReadFull(in, q)

@@ -136,3 +136,15 @@ func FuzzUpdate(f *testing.F) {
 		}
 	})
 }
+
+// An update that is longer than any query gets its reply, also if no zone has a primary.
+func TestLongUpdateWithoutAPrimary(t *testing.T) {
+	scene := build(t, nil, nil)
+	withTransfers(t, scene, TransferConfig{})
+	s := serve(t, serverOf(scene, "127.0.0.1:0"))
+	m := updateOf(t, slices.Repeat([]string{"host A 192.0.2.1"}, maxQuery/10)...).SetEdns0(maxUDP, false).SetTsig("good.", dns.HmacSHA256, tsigFudge, time.Now().Unix())
+	r, _, err := (&dns.Client{Net: "tcp", Timeout: patience, TsigSecret: map[string]string{"good.": goodSecret}}).Exchange(m, s.Addrs()[0])
+	if err != nil || r.Rcode != dns.RcodeRefused || !strings.Contains(edns(r.IsEdns0()), noPrimary.text) {
+		t.Errorf("%v %v", r, err)
+	}
+}
