@@ -66,6 +66,12 @@ func compileTransfer(c ZoneConfig, keys map[string]*key, report Reporter) *trans
 	}
 	r.keys = namedKeys(at+".keys", c.Transfer.Keys, keys, report)
 	r.updateKeys = namedKeys(at+".update_keys", c.Transfer.UpdateKeys, keys, report)
+	for i, name := range c.Transfer.Keys {
+		isSame := func(other string) bool { return dns.CanonicalName(other) == dns.CanonicalName(name) }
+		if slices.ContainsFunc(slices.Concat(c.Transfer.UpdateKeys, c.Challenges.Keys), isSame) {
+			report(fmt.Sprintf("%s.keys[%d]", at, i), name, "a key that is not in update_keys or challenges.keys. A secondary with such a key would get no steered names")
+		}
+	}
 	if len(c.Transfer.Notify) > maxNotify {
 		report(at+".notify", len(c.Transfer.Notify), fmt.Sprintf("at most %d secondaries", maxNotify))
 	}

@@ -148,3 +148,17 @@ func TestLongUpdateWithoutAPrimary(t *testing.T) {
 		t.Errorf("%v %v", r, err)
 	}
 }
+
+// Transfers to a key that may update have no steered names. A secondary would answer NXDOMAIN for them.
+func TestSecondariesHaveNoKeyForUpdates(t *testing.T) {
+	for _, z := range []ZoneConfig{
+		{Transfer: TransferConfig{Keys: []string{"good"}, UpdateKeys: []string{"Good."}}},
+		{Transfer: TransferConfig{Keys: []string{"good"}}, Challenges: ChallengesConfig{Keys: []string{"good"}}},
+	} {
+		var reported []string
+		compileTransfer(z, map[string]*key{"good.": {}}, func(at string, _ any, _ string) { reported = append(reported, at) })
+		if !slices.Equal(reported, []string{".transfer.keys[0]"}) {
+			t.Errorf("%+v: %q", z, reported)
+		}
+	}
+}
