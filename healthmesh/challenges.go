@@ -99,13 +99,15 @@ func (x *challengeExchanger) run(ctx context.Context) {
 	x.began = time.Now()
 	tick := time.NewTimer(0)
 	defer tick.Stop()
+	due := x.began // of tick
 	inbox := x.gossip.inbox.challenges
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case q := <-x.requests:
-			if x.begin(q, time.Now()); len(x.waiting) == 1 {
+			if x.begin(q, time.Now()); len(x.waiting) > 0 && time.Until(due) > resendPause { // never later: many requests would put it off for ever
+				due = time.Now().Add(resendPause)
 				tick.Reset(resendPause)
 			}
 		case name := <-x.done:
@@ -116,7 +118,9 @@ func (x *challengeExchanger) run(ctx context.Context) {
 				poke(inbox.ready) // there may be more
 			}
 		case now := <-tick.C:
-			tick.Reset(x.tick(now))
+			pause := x.tick(now)
+			due = time.Now().Add(pause)
+			tick.Reset(pause)
 		}
 	}
 }
