@@ -73,7 +73,7 @@ func (d *director) reload(ctx context.Context, by admin.Caller, acceptGeo bool) 
 	next, err := d.source.load(&prev)
 	if err == nil {
 		if err = d.loaded.newFolders(next); err != nil {
-			why, err = "restart this director, so that it uses the configuration on disk: ", refusal{err, readSince(began, d.loaded.withTokens(next.files)...)}
+			why, err = "restart this director, so that it uses the new configuration: ", refusal{err, readSince(began, d.loaded.withTokens(next.files)...)}
 		}
 	}
 	if err != nil {

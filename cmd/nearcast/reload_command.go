@@ -26,9 +26,9 @@ You need this command only to see the result: all nodes reload by themselves whe
 				return err
 			}
 			if done.NotInUse != "" {
-				return fmt.Errorf("the director uses only a part of the configuration on its disk: %s", done.NotInUse)
+				return fmt.Errorf("the director does not use all of the newest configuration: %s", done.NotInUse)
 			}
-			fmt.Fprintf(cmd.OutOrStdout(), "the configuration on the director's disk is in use, in snapshot %d\n", done.Generation)
+			fmt.Fprintf(cmd.OutOrStdout(), "the newest configuration is in use, in snapshot %d\n", done.Generation)
 			return nil
 		},
 	}

@@ -119,7 +119,7 @@ func TestReloadThatNeedsARestart(t *testing.T) {
 	path := layout(t, map[string]string{"nearcast.yaml": config + "]\n", "z": "@ 60 SOA ns h 1 1 1 60 60\n@ 60 NS ns.elsewhere.\n"})
 	s := serveFile(t, path)
 	for more, want := range map[string]string{
-		`, {name: b.test, file: /proc/copies/b, primaries: [{address: "127.0.0.1:1"}]}]`: "restart this director, so that it uses the configuration on disk: a new folder",
+		`, {name: b.test, file: /proc/copies/b, primaries: [{address: "127.0.0.1:1"}]}]`: "restart this director, so that it uses the new configuration: a new folder",
 		"": "the configuration on disk has errors, and an older one stays in use: ",
 	} {
 		if err := os.WriteFile(path, []byte(config+more), 0o600); err != nil {
