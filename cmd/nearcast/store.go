@@ -72,16 +72,17 @@ func (c *Config) eachStored(f func(key, name string)) {
 }
 
 // fetch asks the store for its files, and records the result.
-func (m *mirror) fetch(ctx context.Context, timeout time.Duration) error {
+func (m *mirror) fetch(ctx context.Context, timeout time.Duration) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
+	var files store.Files
 	select {
 	case m.turn <- struct{}{}:
 		defer func() { <-m.turn }()
+		files, err = m.store.Fetch(ctx, m.namedFiles)
 	case <-ctx.Done():
-		return fmt.Errorf("%s: an earlier request to the store has not ended yet", m.store.Address)
+		err = fmt.Errorf("%s: an earlier request to the store has not ended yet", m.store.Address)
 	}
-	files, err := m.store.Fetch(ctx, m.namedFiles)
 	switch {
 	case err == nil:
 		m.newest.Store(&files)

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
@@ -45,4 +46,27 @@ func TestShortVersionInTheStore(t *testing.T) {
 	from.mirror.store.Interval = time.Millisecond
 	defer from.mirror.follow(func(reason string) { log.Logger().Info(reason) }, slog.New(slog.DiscardHandler))()
 	log.Wait(t, "a change in the store", 1)
+}
+
+// While the store hangs, "nearcast reload" cannot ask it. Its reply must not say that the newest version is in use.
+func TestReloadWhileTheStoreHangs(t *testing.T) {
+	asked := make(chan struct{})
+	server := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		close(asked)
+		<-r.Context().Done()
+	}))
+	defer server.Close()
+	m, err := newMirror(server.URL + "/nearcast.yaml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	ended := make(chan error)
+	go func() { ended <- m.fetch(ctx, fetchTimeout) }()
+	<-asked
+	if err := m.fetch(ctx, time.Millisecond); err == nil || m.failure() == nil {
+		t.Errorf("error %v, and the director knows of no failure", err)
+	}
+	cancel()
+	<-ended
 }
