@@ -268,7 +268,8 @@ func (s *source) startFromStore(dry bool, log *slog.Logger) (l *loaded, keep rig
 	}
 	if err = m.fetch(context.Background(), timeout); err == nil {
 		if l, keep, err = s.confineAndLoad(dry, log); err == nil {
-			return l, keep, nil
+			keep, err = s.dropFallback(keep)
+			return l, keep, err
 		}
 	}
 	if errors.Is(noCopy, fs.ErrNotExist) {
@@ -302,4 +303,17 @@ func (s source) allowFallback(dir string, folders []string, keep rights) ([]stri
 	}
 	old := s.rights(s.fallback)
 	return folders, rights{programs: keep.programs || old.programs, echoes: keep.echoes || old.echoes}
+}
+
+// dropFallback takes back what allowFallback added, because the node's user can write the copy. It returns the remaining rights.
+func (s *source) dropFallback(keep rights) (rights, error) {
+	if s.fallback == nil {
+		return keep, nil
+	}
+	s.fallback = nil
+	c, dir, err := s.basics()
+	if err != nil {
+		return rights{}, err
+	}
+	return s.confine(c, dir, false, slog.New(slog.DiscardHandler)) // the first call has logged the same
 }
