@@ -13,6 +13,7 @@ import (
 	"os"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/nearcast/nearcast/internal/file"
@@ -78,6 +79,7 @@ type client struct {
 	http                    *http.Client
 	hasTLSFiles             bool
 	cert, key, token, login secret
+	arriving                atomic.Int64 // bytes of the answers that have not ended yet
 }
 
 func newClient(a Access) (*client, error) {
@@ -152,14 +154,31 @@ func (c *client) do(req *http.Request) (*http.Response, string, error) {
 		return nil, "", withoutURL(err)
 	}
 	defer resp.Body.Close()
-	var body strings.Builder
-	if _, err := io.Copy(&body, io.LimitReader(resp.Body, maxBytes+1)); err != nil {
+	body := answer{all: &c.arriving}
+	defer func() { c.arriving.Add(-int64(body.text.Len())) }()
+	switch _, err := io.Copy(&body, resp.Body); {
+	case errors.Is(err, errTooLarge):
+		return nil, "", err
+	case err != nil:
 		return nil, "", fmt.Errorf("the answer ends early: %w", err)
 	}
-	if body.Len() > maxBytes {
-		return nil, "", fmt.Errorf("the answer has more than %d bytes", maxBytes)
+	return resp, body.text.String(), nil
+}
+
+var errTooLarge = fmt.Errorf("the files have more than %d bytes together", maxBytes)
+
+// An answer collects a body. All answers that arrive at the same time share the limit maxBytes.
+type answer struct {
+	text strings.Builder
+	all  *atomic.Int64
+}
+
+func (a *answer) Write(p []byte) (int, error) {
+	a.text.Write(p)
+	if a.all.Add(int64(len(p))) > maxBytes {
+		return len(p), errTooLarge
 	}
-	return resp, body.String(), nil
+	return len(p), nil
 }
 
 // isLoopback tells if a host is this machine.

@@ -209,7 +209,7 @@ func (s *Store) getAll(ctx context.Context, get getter, names []string, size *at
 			case err != nil:
 				return err
 			case size.Add(int64(len(e.text))) > maxBytes:
-				return fmt.Errorf("the files have more than %d bytes together", maxBytes)
+				return errTooLarge
 			}
 			got[i] = &e
 			return nil

@@ -4,6 +4,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
+	"errors"
 	"fmt"
 	"io"
 	"log"
@@ -193,5 +194,20 @@ func TestCopy(t *testing.T) {
 		if got, _, err := ReadCopy(bad); err == nil {
 			t.Errorf("%s: %q", bad, got)
 		}
+	}
+}
+
+// Otherwise, a store could fill the memory with a large answer to each request at once.
+func TestAnswersShareOneLimit(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte("12345")) }))
+	defer server.Close()
+	s, err := Open(server.URL+"/a", Access{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	const others = maxBytes - 4
+	s.client.arriving.Store(others)
+	if _, err := s.Fetch(t.Context(), func(_, _ string) []string { return nil }); !errors.Is(err, errTooLarge) || s.client.arriving.Load() != others {
+		t.Errorf("%v, and %d bytes are counted", err, s.client.arriving.Load())
 	}
 }
