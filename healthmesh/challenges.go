@@ -171,7 +171,7 @@ func (x *challengeExchanger) tick(now time.Time) time.Duration {
 	if x.table.Expire(now) {
 		x.publish(now)
 	}
-	if !x.plan().Challenges && len(x.waiting) == 0 {
+	if x.plan().Challenges == nil && len(x.waiting) == 0 {
 		return time.Second
 	}
 	directors := x.directors()
@@ -226,12 +226,12 @@ func (x *challengeExchanger) handle(message []byte, now time.Time) {
 		x.log.Log(slog.LevelWarn, "challenges for certificates refused: not signed by a key that the configuration lists for directors. Compare mesh.directors on all directors", "sender", m.From)
 		return
 	}
-	if !x.plan().Challenges {
-		return // it would not serve them, so it must not confirm them
-	}
 	changed := false
 	var have []wire.Challenge
 	for _, e := range m.Entries {
+		if !slices.ContainsFunc(x.plan().Challenges, func(zone string) bool { return zone == "." || strings.HasSuffix(e.Name, "."+zone) }) {
+			continue // this director would not serve it, so it must not confirm it
+		}
 		changed = x.table.Merge(e, now) || changed
 		if known, ok := x.table[e.Challenge]; ok {
 			have = append(have, known)
@@ -337,7 +337,7 @@ func (x *challengeExchanger) restore(now time.Time) {
 // settleChallenges waits until a director that starts has the challenges of all others, or ctx ends. A certificate authority may ask it at once.
 func (m *Mesh) settleChallenges(ctx context.Context) {
 	x := m.loop.challenges
-	if x.o.OnChallenges == nil || !x.plan().Challenges || len(x.directors()) == 0 {
+	if x.o.OnChallenges == nil || x.plan().Challenges == nil || len(x.directors()) == 0 {
 		return
 	}
 	select {

@@ -12,9 +12,12 @@ func Test_other_updates_do_not_put_off_the_limit_of_a_challenge(t *testing.T) {
 	t.Parallel()
 	o := director("a")
 	o.Plan, o.OnChallenges = planFor("us"), func([]health.Challenge) {}
-	o.Plan.Challenges = true
+	o.Plan.Challenges = []string{"a.", "b."}
 	a := start(t, o)
-	start(t, director("takes-none", a))
+	other := director("takes-another-zone", a)
+	other.Plan, other.OnChallenges = planFor("us"), o.OnChallenges
+	other.Plan.Challenges = []string{"b."}
+	start(t, other)
 	a.eventually("the other director is a member", func(*view.View) bool { return len(a.loop.challenges.directors()) == 1 })
 
 	result := make(chan error, 1)

@@ -114,7 +114,11 @@ func (s source) load(prev *loaded) (*loaded, error) {
 		})
 		l.regionConfigs = append(l.regionConfigs, r.forZones())
 	}
-	l.plan.Challenges = slices.ContainsFunc(c.Zones, func(z Zone) bool { return len(z.Challenges.Keys) > 0 })
+	for _, z := range c.Zones {
+		if len(z.Challenges.Keys) > 0 {
+			l.plan.Challenges = append(l.plan.Challenges, dns.CanonicalName(z.Name))
+		}
+	}
 	c.validateCatalogs(d.report)
 	l.zoneConfigs = l.zones(c, d)
 	l.Config, l.own = *c, len(c.Zones)
@@ -201,8 +205,11 @@ func (l *loaded) loadMeshKeys(report zones.Reporter) {
 		}
 	}
 	var err error
-	if l.self, err = wire.LoadIdentity(l.Mesh.Identity); err != nil {
-		report("mesh.identity", l.Mesh.Identity, `a readable file with a key from "nearcast keygen agent" or "nearcast keygen director": `+err.Error())
+	l.self, err = wire.LoadIdentity(l.Mesh.Identity)
+	if unreadable, ok := errors.AsType[*fs.PathError](err); ok {
+		report("mesh.identity", l.Mesh.Identity, "a file that this node can read. This one cannot be read: "+unreadable.Err.Error())
+	} else if err != nil {
+		report("mesh.identity", l.Mesh.Identity, `a file with a key from "nearcast keygen agent" or "nearcast keygen director": `+err.Error())
 	}
 }
 
@@ -303,11 +310,11 @@ func (s source) need(l *loaded, d *document) {
 			d.report("zones", nil, "at least one zone to serve")
 		}
 		switch announces := slices.ContainsFunc(l.Zones, func(z Zone) bool { return len(z.Announced) > 0 }); {
-		case l.Mesh.Listen == healthmesh.NoGossip, reflect.ValueOf(l.Mesh).IsZero() && (announces || l.plan.Challenges || l.Listen.Agents != ""):
+		case l.Mesh.Listen == healthmesh.NoGossip, reflect.ValueOf(l.Mesh).IsZero() && (announces || l.plan.Challenges != nil || l.Listen.Agents != ""):
 			d.report("mesh.listen", l.Mesh.Listen, "an address for gossip, here or as --mesh. Directors share announced names and challenges over it, also if their agents only connect outwards")
 		case l.Listen.Agents != "" && len(l.Mesh.Directors) == 0:
 			d.report("mesh.directors", nil, keysForStreams)
-		case l.plan.Challenges && len(l.Mesh.Directors) == 0 && isRemote(l.Mesh.Listen):
+		case l.plan.Challenges != nil && len(l.Mesh.Directors) == 0 && isRemote(l.Mesh.Listen):
 			d.report("mesh.directors", nil, "the public keys of all directors, because a zone has challenges. Otherwise each agent could get certificates for your names")
 		}
 		return

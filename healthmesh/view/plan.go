@@ -20,7 +20,7 @@ type Plan struct {
 	Digest     Digest           // of the configuration
 	GossipKey  string           // fingerprint of the first key in the key file; "": there is none
 	Announces  bool             // a zone allows agents to announce names
-	Challenges bool             // a zone takes challenges for certificates
+	Challenges []string         // the zones that take challenges for certificates
 	// FailbackAfter is how long a region that returned gets no clients of a service yet. Only for services with such a time.
 	FailbackAfter map[string]time.Duration
 
