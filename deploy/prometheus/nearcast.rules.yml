@@ -8,6 +8,8 @@
 #       scrape_interval: 15s
 #       static_configs: [{targets: ["192.0.2.1:8053", "192.0.2.2:8053"]}]
 #
+# By default, directors open this port only on loopback. docs/API.md explains listen.admin, and tokens.
+#
 # severity: critical   clients may notice, or the next failure would hit them. Act immediately
 #           warning    clients notice nothing. Look on the next working day
 groups:
