@@ -180,7 +180,7 @@ func (s *Snapshot) instead(svc *zones.Service, members []uint16, lastResort *zon
 	if slices.ContainsFunc(members, func(j uint16) bool { return s.members[svc.Index][j].left != 0 }) {
 		return "the region that they had last, although it fails"
 	}
-	return "answers as if all regions were up, also drained ones"
+	return "answers as if all regions were up, also removed and drained ones"
 }
 
 // noneUp tells if clients who may only get these members find none that can answer, for any type of address.

@@ -110,7 +110,7 @@ func TestLastResort(t *testing.T) {
 	}
 	const beliefs = "us-east up, eu-west unreachable"
 	want := "www.geo.example.com.: no region of rule 1 is up, so clients in countries NL get the last resort, 192.0.2.98, 2001:db8::98; repair eu-west, or undrain it. " +
-		"no region of rule 2 is up, so clients in countries IN get answers as if all regions were up, also drained ones; repair eu-west, or undrain it"
+		"no region of rule 2 is up, so clients in countries IN get answers as if all regions were up, also removed and drained ones; repair eu-west, or undrain it"
 	if got := build(t, set, beliefs).Status(viewOf(t, set, beliefs))[0].Warnings; !slices.Contains(got, want) {
 		t.Errorf("warnings %q, want %q", got, want)
 	}

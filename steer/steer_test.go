@@ -384,7 +384,7 @@ func TestChangesNameRegionServiceAndCause(t *testing.T) {
 		{"us-east up, eu-west up, ap-south up", "us-east up, eu-west drained, ap-south up", "eu-west drained (was up) for www.geo.example.com.: drained at test"},
 		{"us-east up, eu-west up, ap-south up", "us-east up 192.0.2.1=down, eu-west up, ap-south up", "us-east 192.0.2.1 down (was up) for www.geo.example.com.: status 503"},
 		{"us-east up 192.0.2.1=down, eu-west up, ap-south up", "us-east up, eu-west up, ap-south up", "us-east 192.0.2.1 up (was down) for www.geo.example.com.: checks succeed"},
-		{"us-east down, eu-west down, ap-south up", "us-east down, eu-west down, ap-south down", "ap-south down (was up) for www.geo.example.com.: status 503; www.geo.example.com.: no region is up, so clients get answers as if all regions were up, also drained ones; repair a region or the health check, or end a drain"},
+		{"us-east down, eu-west down, ap-south up", "us-east down, eu-west down, ap-south down", "ap-south down (was up) for www.geo.example.com.: status 503; www.geo.example.com.: no region is up, so clients get answers as if all regions were up, also removed and drained ones; repair a region or the health check, or end a drain"},
 		{"us-east up, eu-west up, ap-south up", "us-east up, eu-west up, ap-south up", ""},
 	}
 	for _, tt := range tests {
