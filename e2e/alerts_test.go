@@ -57,8 +57,8 @@ func healthySeries() map[string]string {
 	s := map[string]string{
 		`up{}`: "1", `nearcast_isolated{}`: "0", `nearcast_frozen{}`: "0", `nearcast_reload_refused{}`: "0",
 		`nearcast_mesh_members{role="director"}`: "2", `nearcast_mesh_members{role="agent"}`: "4",
-		`nearcast_mesh_lost_members{role="director",region=""}`: "0",
-		`nearcast_zone_serial{zone="geo."}`:                     "7",
+		`nearcast_mesh_lost_members{role="director",region=""}`: "0", `nearcast_mesh_relayed_agents{}`: "0",
+		`nearcast_zone_serial{zone="geo."}`: "7",
 	}
 	for _, region := range []string{"us", "eu"} {
 		s[fmt.Sprintf(`nearcast_region_capacity{region=%q}`, region)] = "100"
@@ -160,6 +160,7 @@ func TestAlerts(t *testing.T) {
 			"NearcastDirectorIsolated", "instance=ns1", "ns1 gets no reports, so it does not notice failures"},
 		{"all agents of a region are dead", map[string]string{`nearcast_evidence_age_seconds{region="eu"}`: "1+15x480", `nearcast_mesh_lost_members{role="agent",region="eu"}`: "2"},
 			"NearcastRegionSilent", "region=eu", "No agent of eu reports"},
+		{"a firewall blocks agents", map[string]string{`ns1 nearcast_mesh_relayed_agents{}`: "2"}, "NearcastAgentsBlocked", "instance=ns1", "2 agents do not reach the director ns1"},
 		{"one agent is dead", map[string]string{`nearcast_mesh_lost_members{role="agent",region="eu"}`: "1"}, "NearcastAgentLost", "region=eu", "eu lost 1 of its agents"},
 		{"a reload is refused", map[string]string{"ns1 nearcast_reload_refused{}": "1", `ns1 nearcast_configuration_differs{node="ns2"}`: "1"},
 			"NearcastReloadRefused", "instance=ns1", "ns1 uses older files than those on its disk"},

@@ -181,14 +181,24 @@ groups:
 
       - alert: NearcastAgentLost
         expr: |
-          max by (job, region) (nearcast_mesh_lost_members{role="agent"} and on (job, instance, region) nearcast_evidence_age_seconds < 60) > 0
+          min by (job, region) (nearcast_mesh_lost_members{role="agent"}) > 0
+          and on (job, region) nearcast_evidence_age_seconds < 10
           unless on (job, region) nearcast_region_state{state=~"drained|pinned-down"} == 1
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.region }} lost {{ $value }} of its agents"
-          description: "Users are served, because reports of the region still arrive. Start the lost agent again. If it runs, it cannot reach one of the directors."
+          description: "Start the lost agent again."
           runbook_url: https://github.com/nearcast/nearcast/blob/main/docs/OPERATING.md#nearcastagentlost
+
+      - alert: NearcastAgentsBlocked
+        expr: nearcast_mesh_relayed_agents > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} agents do not reach the director {{ $labels.instance }}"
+          description: "It gets their reports only from other nodes. Look at its firewall."
+          runbook_url: https://github.com/nearcast/nearcast/blob/main/docs/OPERATING.md#nearcastagentsblocked
 
       - alert: NearcastReloadRefused
         expr: nearcast_reload_refused == 1

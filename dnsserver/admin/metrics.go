@@ -45,6 +45,7 @@ var (
 	descDiffers    = prometheus.NewDesc("nearcast_configuration_differs", "1 for each node that has had another configuration than this director for more than a minute.", []string{"node"}, nil)
 	descMember     = prometheus.NewDesc("nearcast_service_region_state", "1 for the state that the region is in for the service.", []string{"service", "region", "state"}, nil)
 	descEndpoints  = prometheus.NewDesc("nearcast_service_endpoints", "Endpoints of the service in the region, by state.", []string{"service", "region", "state"}, nil)
+	descRelayed    = prometheus.NewDesc("nearcast_mesh_relayed_agents", "Agents that run, but do not reach this director. Their reports come by way of other nodes.", nil, nil)
 	descGone       = prometheus.NewDesc("nearcast_mesh_lost_members", "Nodes that disappeared within the last day, without leaving the mesh. Directors have no region.", []string{"role", "region"}, nil)
 	descNames      = prometheus.NewDesc("nearcast_announced_names", "Announced names that are served for the region. The states unconfirmed and orphaned count those of them that it has removed.", []string{"region", "state"}, nil)
 	descVersion    = prometheus.NewDesc("nearcast_announced_version", "Version of the region's list of announced names.", []string{"region"}, nil)
@@ -56,7 +57,7 @@ var (
 func (m StateMetrics) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		descGeneration, descView, descIsolated, descMembers, descAge, descRegion, descCapacity, descLoad, descLive, descStale, descFlips, descUnused, descQueued, descFailOpen, descDiffers, descMember, descEndpoints, descGone, descBuild,
-		descDrained, descShed, descOverflow, descFrozen, descGuard, descNames, descVersion,
+		descDrained, descShed, descOverflow, descFrozen, descGuard, descNames, descVersion, descRelayed,
 	} {
 		ch <- d
 	}
@@ -138,6 +139,7 @@ func (m StateMetrics) Collect(ch chan<- prometheus.Metric) {
 	for of, n := range lost {
 		gauge(descGone, float64(n), of[:]...)
 	}
+	gauge(descRelayed, float64(len(relayedAgents(s.Set.Regions, v, time.Now()))))
 	gauge(descBuild, 1, m.Version, runtime.Version())
 	collectServices(s.Status(v), gauge)
 	if m.Announced != nil {
