@@ -11,6 +11,7 @@ import (
 	"github.com/gaissmai/bart"
 
 	"github.com/nearcast/nearcast/internal/file"
+	"github.com/nearcast/nearcast/internal/valid"
 	"github.com/nearcast/nearcast/steer"
 )
 
@@ -170,9 +171,8 @@ func (c *Config) Compile(key, dir string, zones []ZoneConfig, report Reporter) *
 	if c.CookieFile != "" {
 		path := file(c.CookieFile)
 		var err error
-		if s.cookies, err = readCookieKeys(path); err != nil {
-			report(key+".cookie_file", c.CookieFile, "secrets of 32 hexadecimal digits, one a line, at most 4: "+err.Error())
-		}
+		s.cookies, err = readCookieKeys(path)
+		valid.File(key+".cookie_file", c.CookieFile, "secrets of 32 hexadecimal digits, one a line, at most 4", err, report)
 	}
 	return s
 }

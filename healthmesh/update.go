@@ -119,7 +119,7 @@ func (c *eventLoop) logChanges(before, after view.States) {
 	}
 	switch {
 	case after.Isolated && !before.Isolated:
-		c.o.Log.Warn("no agent of any region reports, so the answers of this director do not follow failures: check its network, its gossip key, and if agents run")
+		c.o.Log.Warn("no agent of any region reports, so the answers of this director do not follow failures: check its firewall, its gossip key, and if agents run")
 	case before.Isolated && !after.Isolated:
 		c.o.Log.Info("agents report again")
 	case before.Lonely.IsZero() && !after.Lonely.IsZero():

@@ -30,7 +30,7 @@ It compares NS records, glue, serials and DS records, and prints the records for
 outside of your own network, if you can. The exit status is 1 if a zone has a fault, is not delegated yet, or could not be checked.`,
 		Example: `  nearcast check -c nearcast.yaml
   nearcast check -c nearcast.yaml --dns 192.0.2.1:53 --mesh 192.0.2.1:7946
-  nearcast check -c nearcast.yaml --region us-east
+  nearcast check -c nearcast.yaml --region us-east --mesh 198.51.100.7:7946
   nearcast check -c nearcast.yaml --delegation`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {

@@ -114,7 +114,7 @@ func (c *client) call(ctx context.Context, method, path string, body, out any) e
 		if u, ok := errors.AsType[*url.Error](err); ok {
 			err = u.Err // without the URL
 		}
-		return fmt.Errorf("no director answers at %s: %w. If the director listens on another address (listen.admin), use --server. If it does not run, start it. If it runs but does not answer, restart it", addr, err)
+		return fmt.Errorf("no director answers at %s: %w. Agents do not answer this command: run it on a director. If the director listens on another address (listen.admin), use --server. If it does not run, start it. If it runs but does not answer, restart it", addr, err)
 	}
 	defer resp.Body.Close()
 	data, err := io.ReadAll(io.LimitReader(resp.Body, maxReply))

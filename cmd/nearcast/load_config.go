@@ -23,6 +23,7 @@ import (
 	"github.com/nearcast/nearcast/healthmesh/wire"
 	"github.com/nearcast/nearcast/internal/file"
 	"github.com/nearcast/nearcast/internal/store"
+	"github.com/nearcast/nearcast/internal/valid"
 	"github.com/nearcast/nearcast/steer"
 	"github.com/nearcast/nearcast/zones"
 )
@@ -206,11 +207,7 @@ func (l *loaded) loadMeshKeys(report zones.Reporter) {
 	}
 	var err error
 	l.self, err = wire.LoadIdentity(l.Mesh.Identity)
-	if unreadable, ok := errors.AsType[*fs.PathError](err); ok {
-		report("mesh.identity", l.Mesh.Identity, "a file that this node can read. This one cannot be read: "+unreadable.Err.Error())
-	} else if err != nil {
-		report("mesh.identity", l.Mesh.Identity, `a file with a key from "nearcast keygen agent" or "nearcast keygen director": `+err.Error())
-	}
+	valid.File("mesh.identity", l.Mesh.Identity, `a key from "nearcast keygen agent" or "nearcast keygen director"`, err, report)
 }
 
 // assemble makes the set from the zones in the file and the members of catalogs. content provides the zones' contents.

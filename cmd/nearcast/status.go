@@ -237,6 +237,9 @@ func printMembers(w io.Writer, s *admin.Status) {
 		m := shown[i]
 		return fmt.Sprintf("%s\t%s\t%s\t%s\t%s\t%s\t%s", m.Name, m.Role, m.Region, m.Addr, m.Version, m.Config, m.Way)
 	})
+	if s.Isolated && len(s.Members) > 1 {
+		fmt.Fprintln(w, "this director is isolated, so it can still list members that it has lost")
+	}
 	if more := len(s.Members) - len(shown); more > 0 {
 		fmt.Fprintf(w, "%d more members; status --json lists all\n", more)
 	}

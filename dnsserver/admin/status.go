@@ -90,7 +90,7 @@ func makeStatus(node string, s *steer.Snapshot, v *view.View, transferred []dnss
 		st.Warnings = append(st.Warnings, text)
 	}
 	if v.Isolated {
-		st.Warnings = append(st.Warnings, "this director gets no reports, so its answers do not follow failures. Read its log. Check that agents run, that they reach it, and that it has the same gossip key and mesh.label")
+		st.Warnings = append(st.Warnings, "this director gets no reports, so its answers do not follow failures. Read its log. Check that agents run, that no firewall blocks them, and that it has the same gossip key and mesh.label")
 	}
 	for _, region := range s.Set.Regions {
 		r := v.Regions[region.Name]

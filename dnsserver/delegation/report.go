@@ -92,7 +92,11 @@ func (r *Report) Print(w io.Writer) {
 		}
 	}
 	if r.Records != nil {
-		fmt.Fprintf(w, "%s needs these records:\n", strings.TrimSpace("The parent zone "+shown(r.Parent)))
+		text := "%s needs these records:\n"
+		if r.Good() {
+			text = "%s needs no change. The zone asks for these records:\n"
+		}
+		fmt.Fprintf(w, text, strings.TrimSpace("The parent zone "+shown(r.Parent)))
 	}
 	for _, rr := range r.Records {
 		fmt.Fprintln(table, rr) // no indent: in a zone file, it would repeat the previous name

@@ -3,7 +3,9 @@ package valid
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
+	"io/fs"
 	"net"
 	"strconv"
 )
@@ -26,4 +28,13 @@ func HostPort(s string, least uint64) bool {
 	}
 	n, err := strconv.ParseUint(port, 10, 16)
 	return err == nil && n >= least
+}
+
+// File reports the error of reading a file, if err is not nil. content says what the file must have.
+func File(key, path, content string, err error, report Reporter) {
+	if cause, ok := errors.AsType[*fs.PathError](err); ok {
+		report(key, path+": "+cause.Err.Error(), "a file that this node can read, with "+content)
+	} else if err != nil {
+		report(key, path, content+": "+err.Error())
+	}
 }
