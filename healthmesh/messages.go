@@ -69,7 +69,7 @@ parts:
 				c.gossip.queueReport(p, v)
 			}
 		case view.Earlier:
-			c.rejected.add(outOfDate, "report refused: of an earlier life of its agent", "agent", p.Agent, "region", p.Region, "incarnation", p.Incarnation)
+			c.rejected.add(outOfDate, "an old report is ignored, because its agent has restarted since. This is normal after a restart", "agent", p.Agent, "region", p.Region, "incarnation", p.Incarnation)
 		case view.Refused:
 			c.rejected.add(outOfBounds, "report refused: beyond a bound", "agent", p.Agent, "region", p.Region)
 		case view.Forged:

@@ -1,6 +1,9 @@
 package main
 
 import (
+	"cmp"
+	"fmt"
+	"maps"
 	"reflect"
 	"slices"
 	"strings"
@@ -28,12 +31,69 @@ func changedParts(old, next *loaded) string {
 func changedServices(old, next *loaded) (names []string) {
 	before := old.serviceSettings()
 	for name, settings := range next.serviceSettings() {
-		if !reflect.DeepEqual(before[name], settings) {
-			names = append(names, "service "+name)
+		if was, ok := before[name]; !ok {
+			names = append(names, "service "+name+" (new)")
+		} else if !reflect.DeepEqual(was, settings) {
+			names = append(names, "service "+name+changedKeys(was, settings))
 		}
 	}
 	slices.Sort(names)
 	return names
+}
+
+const maxChangedKeys = 3 // that a reload names for one service
+
+// shownValues are the keys whose values a reload names. Others, such as the headers of a check, can have secrets.
+var shownValues = []string{"type", "port", "path", "host", "ttl", "steer", "need", "region", "addresses", "cname", "weight"}
+
+// changedKeys says which keys differ between two settings, so that an operator can go back without a copy of the old file.
+func changedKeys(old, next any) string {
+	was, is := map[string]string{}, map[string]string{}
+	flatten("", reflect.ValueOf(old), was)
+	flatten("", reflect.ValueOf(next), is)
+	all := maps.Clone(was)
+	maps.Copy(all, is)
+	var changes []string
+	for _, key := range slices.Sorted(maps.Keys(all)) {
+		switch {
+		case was[key] == is[key]:
+		case slices.Contains(shownValues, key[strings.LastIndex(key, ".")+1:]):
+			changes = append(changes, fmt.Sprintf("%s from %.100s to %.100s", key, cmp.Or(was[key], "not set"), cmp.Or(is[key], "not set")))
+		default:
+			changes = append(changes, key)
+		}
+	}
+	if more := len(changes) - maxChangedKeys; more > 0 {
+		changes = append(changes[:maxChangedKeys], fmt.Sprintf("and %d more", more))
+	}
+	if changes == nil {
+		return ""
+	}
+	return " (" + strings.Join(changes, ", ") + ")"
+}
+
+// flatten notes the values that are set, by their keys.
+func flatten(key string, v reflect.Value, into map[string]string) {
+	switch {
+	case v.IsZero():
+	case v.Kind() == reflect.Pointer && v.Elem().Kind() != reflect.Struct: // it is set, even if it points to zero
+		into[key] = fmt.Sprint(v.Elem())
+	case v.Kind() == reflect.Pointer:
+		flatten(key, v.Elem(), into)
+	case v.Kind() == reflect.Slice && v.Type().Elem().Kind() == reflect.Struct:
+		for i := range v.Len() {
+			flatten(fmt.Sprintf("%s[%d]", key, i), v.Index(i), into)
+		}
+	case v.Kind() == reflect.Struct:
+		for field, value := range v.Fields() {
+			if tag, ok := field.Tag.Lookup("mapstructure"); ok && tag != "-" {
+				name, _, _ := strings.Cut(tag, ",")
+				flatten(strings.Trim(key+"."+name, "."), value, into)
+			}
+		}
+	default:
+		into[key] = fmt.Sprint(v)
+	}
 }
 
 // serviceSettings returns what the file says of each service, by its domain name.

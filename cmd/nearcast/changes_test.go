@@ -54,7 +54,8 @@ func TestChangedParts(t *testing.T) {
 	before := load("", "")
 	for _, c := range []struct{ old, with, want string }{
 		{"", "", ""},
-		{"name: six,", "name: six, ttl: 7,", "; changed: service six.geo.example.com."},
+		{"name: six,", "name: six, ttl: 7,", "; changed: service six.geo.example.com. (ttl from not set to 7)"},
+		{"name: six,", "name: six, check: {type: http, path: /new, headers: [{name: Authorization, value: secret}]},", "; changed: service six.geo.example.com. (check.headers[0].name, check.headers[0].value, check.path from not set to /new, and 1 more)"},
 		{"capacity: 200", "capacity: 201", "; changed: regions or mesh"},
 	} {
 		if got := changedParts(before, load(c.old, c.with)); got != c.want {
