@@ -123,7 +123,7 @@ func Test_hostile_messages_change_no_view(t *testing.T) {
 	if s := d.Stats(); s.Undecodable == 0 || s.Forged != 3+2+2 || s.Earlier != 3 || s.Refused != 0 {
 		t.Errorf("counted: %+v", s)
 	}
-	for _, line := range []string{"not understood", "not signed", "earlier life"} {
+	for _, line := range []string{"not understood", "not signed", "an old report is ignored"} {
 		if n := log.Count(line); n != 1 {
 			t.Errorf("%d lines of what is %q within a minute, want 1", n, line)
 		}
