@@ -304,10 +304,29 @@ func (m *Mesh) Addr() string { return m.addr }
 func (m *Mesh) Settled(ctx context.Context) {
 	select {
 	case <-m.loop.published.settled:
+		m.awaitDirector(ctx)
 		m.settleLists(ctx)
 		m.settleChallenges(ctx)
 	case <-m.stopped:
 	case <-ctx.Done():
+	}
+}
+
+// The wait of a director that starts, for another one.
+const (
+	directorWait = 500 * time.Millisecond // the round trips of a join. If no other director runs, the start takes so much longer
+	directorPoll = 10 * time.Millisecond
+)
+
+// awaitDirector waits until another director is a member, if it can have lists or challenges. After a restart, the reports of agents can arrive before the join is done.
+func (m *Mesh) awaitDirector(ctx context.Context) {
+	if plan := m.loop.lists.plan(); !plan.Announces && plan.Challenges == nil || len(plan.Directors) == 1 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, directorWait)
+	defer cancel()
+	for ctx.Err() == nil && len(m.loop.challenges.directors()) == 0 {
+		pause(ctx, directorPoll)
 	}
 }
 
