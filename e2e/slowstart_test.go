@@ -80,6 +80,13 @@ func TestSlowStart(t *testing.T) {
 		}
 	}
 
+	for d := range directors { // a region that is still unknown can have all clients, or none
+		c.until("both regions are up", func() bool {
+			out, _ := c.run("status", "--server", local(c.admin[d]))
+			words := strings.Join(strings.Fields(out), " ")
+			return strings.Contains(words, "us-east up") && strings.Contains(words, "eu-west up")
+		})
+	}
 	waitClients("at the start", all)
 	c.failRegion(0)
 	waitClients("while us-east fails", none)
