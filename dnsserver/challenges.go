@@ -20,7 +20,7 @@ type ChallengesConfig struct {
 
 const (
 	challengeLabel = "_acme-challenge."
-	challengeTTL   = 10 // seconds, whatever the update says: an authority that tries again must not find an old record in its cache
+	challengeTTL   = 10 // seconds. The TTL of the update is ignored, so that caches soon forget an old record
 )
 
 // Challenges has the TXT records for certificate authorities. The zero value has none. Any number of goroutines may use it.

@@ -84,7 +84,7 @@ type Server struct {
 	transfers     *keyedSemaphore     // outgoing transfers in progress
 	computing     chan struct{}       // has a place for each TLS handshake that is using a core
 	updates       *semaphore.Weighted // that wait for other servers
-	updating      sync.WaitGroup      // those of them that came over UDP
+	updating      sync.WaitGroup      // only the updates over UDP
 	updateLog     *loglimit.Limiter
 	refusedUpdate func(*update)  // made once
 	tcpMeters     [4]lockedMeter // connections come and go, so they share a few meters

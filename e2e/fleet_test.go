@@ -46,7 +46,7 @@ zones:
         check: {type: http, port: %d, path: /healthz}
 `
 
-// newFleet prepares a fleet. Its first regions are those of a cluster. database is the value of geo.database.
+// newFleet prepares a fleet. It begins with the same regions as a cluster. database is the value of geo.database.
 func newFleet(t *testing.T, size int, database string) *fleet {
 	t.Helper()
 	f := &fleet{cluster: newCluster(t, nearcast)}

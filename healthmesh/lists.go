@@ -66,7 +66,7 @@ type listExchanger struct {
 	turn     int             // of the director that an agent asks next
 	answered *tally[string]  // summaries, by peer
 	sending  map[string]bool // peers to which a stream is open
-	again    map[string]bool // those of them that need a push afterwards
+	again    map[string]bool // peers that need a push when their stream is closed
 	done     chan string     // from the senders: the name of the peer
 	senders  sync.WaitGroup
 }

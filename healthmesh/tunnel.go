@@ -25,7 +25,7 @@ import (
 const (
 	frameHello   = 240 + iota // the name and the card of the sender. Both sides send it first, and on each beat: so they also notice a dead path
 	frameAsk                  // from an agent: it wants the reports of all agents
-	frameReports              // from a director: what a push/pull has
+	frameReports              // from a director: the reports of all agents
 	frameGoodbye              // the sender stops
 )
 

@@ -55,7 +55,7 @@ type director struct {
 	listLogs        *loglimit.Group               // about announced names, by region; the same owner
 	geoUnsaved      bool                          // owned by reloadLoop: the last saveGeo failed
 	started         *loaded                       // the settings that need a restart, as they were at the start
-	tokens          atomic.Pointer[[]admin.Token] // for the API; newer than those of loaded after a refused reload
+	tokens          atomic.Pointer[[]admin.Token] // for the API; after a refused reload, they can be newer than the configuration
 	mesh            mesh
 	lists           *announce.Store
 	challenges      dnsserver.Challenges

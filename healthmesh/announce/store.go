@@ -186,7 +186,7 @@ func (s *Store) Confirm(names []string, region string) error {
 		if len(records) == len(l.Records) {
 			continue
 		}
-		next, err := l.next(records, l.By, l.Time) // the live names are still those of this agent, from this time
+		next, err := l.next(records, l.By, l.Time) // the live names do not change, so their author and time stay
 		if err != nil {
 			return err
 		}
