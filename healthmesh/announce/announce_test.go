@@ -195,6 +195,10 @@ func TestDisk(t *testing.T) {
 	dir, log := t.TempDir(), new(testhelp.Log)
 	s, stop := Open(dir, "a", log.Logger()), make(chan struct{})
 	s.SetCurrent(noon)
+	Open(filepath.Join(dir, "not made yet"), "a", log.Logger())
+	if log.Count("cannot be read") != 0 {
+		t.Errorf("at the first start:\n%s", log)
+	}
 	var saving sync.WaitGroup
 	saving.Go(func() { s.Save(Lists{}, stop) })
 	announce(t, s, "us", names(0, 1))

@@ -48,6 +48,9 @@ func Open(dir, node string, log *slog.Logger) *Store {
 		return s
 	}
 	entries, err := os.ReadDir(dir)
+	if errors.Is(err, os.ErrNotExist) { // the first start
+		return s
+	}
 	for _, e := range entries {
 		region, isList := strings.CutSuffix(e.Name(), listSuffix)
 		if !isList {
