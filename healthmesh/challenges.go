@@ -333,16 +333,3 @@ func (x *challengeExchanger) restore(now time.Time) {
 	}
 	x.o.OnChallenges(x.table.Served())
 }
-
-// settleChallenges waits until a director that starts has the challenges of all others, or ctx ends. A certificate authority may ask it at once.
-func (m *Mesh) settleChallenges(ctx context.Context) {
-	x := m.loop.challenges
-	if x.o.OnChallenges == nil || x.plan().Challenges == nil || len(x.directors()) == 0 {
-		return
-	}
-	select {
-	case <-x.current:
-	case <-m.stopped:
-	case <-ctx.Done():
-	}
-}

@@ -292,27 +292,3 @@ func (c *eventLoop) updateListPeers() {
 	c.lists.peers.Store(&all)
 	poke(c.lists.newPeers)
 }
-
-// settleLists waits until a director that starts has the newest lists, or ctx ends. Otherwise it would deny names that exist. If no other director runs, its own lists
-// are the best ones. If it has none, it waits for the agents.
-func (m *Mesh) settleLists(ctx context.Context) {
-	x := m.loop.lists
-	if !x.plan().Announces {
-		return
-	}
-	if len(x.store.Lists()) > 0 && len(m.loop.gossip.members.directors()) <= 1 {
-		return
-	}
-	select {
-	case <-x.store.Current():
-		if len(x.store.Lists()) > 0 {
-			return
-		}
-	case <-m.stopped:
-	case <-ctx.Done():
-	}
-	select { // the other director may have lost its lists, too
-	case <-m.stopped:
-	case <-ctx.Done():
-	}
-}

@@ -19,7 +19,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/hashicorp/go-msgpack/v2/codec"
 	"github.com/hashicorp/memberlist"
 
 	"github.com/nearcast/nearcast/healthmesh/announce"
@@ -52,13 +51,6 @@ type Options struct {
 
 	tune func(*memberlist.Config) // for tests; nil otherwise
 }
-
-// The times of leaving.
-const (
-	leaveTime    = 500 * time.Millisecond // for the last report to reach the directors
-	farewellTime = 500 * time.Millisecond // for memberlist's own leave message; others detect the rest
-	goodbyes     = 3                      // packets to each director, since some are lost
-)
 
 // Mesh is a node's part in the mesh. One goroutine owns its table.
 type Mesh struct {
@@ -300,36 +292,6 @@ func (m *Mesh) run(agents net.Listener, secure *tls.Config) {
 // Addr returns the address that the node listens on. If Listen has port 0, it has the port that the system chose.
 func (m *Mesh) Addr() string { return m.addr }
 
-// Settled waits until another node has sent its reports, or no seed has answered, or ctx ends. Then View is good enough to start with.
-func (m *Mesh) Settled(ctx context.Context) {
-	select {
-	case <-m.loop.published.settled:
-		m.awaitDirector(ctx)
-		m.settleLists(ctx)
-		m.settleChallenges(ctx)
-	case <-m.stopped:
-	case <-ctx.Done():
-	}
-}
-
-// The wait of a director that starts, for another one.
-const (
-	directorWait = 500 * time.Millisecond // the round trips of a join. If no other director runs, the start takes so much longer
-	directorPoll = 10 * time.Millisecond
-)
-
-// awaitDirector waits until another director is a member, if it can have lists or challenges. After a restart, the reports of agents can arrive before the join is done.
-func (m *Mesh) awaitDirector(ctx context.Context) {
-	if plan := m.loop.lists.plan(); !plan.Announces && plan.Challenges == nil || len(plan.Directors) == 1 {
-		return
-	}
-	ctx, cancel := context.WithTimeout(ctx, directorWait)
-	defer cancel()
-	for ctx.Err() == nil && len(m.loop.challenges.directors()) == 0 {
-		pause(ctx, directorPoll)
-	}
-}
-
 // View returns the newest view, at agents without states of regions. Never nil.
 func (m *Mesh) View() *view.View { return m.loop.published.view.Load() }
 
@@ -410,120 +372,4 @@ func (m *Mesh) Stats() Stats {
 		Earlier:     m.loop.rejected.n[outOfDate].Load(),
 		Queued:      g.changes.size() + g.beats.size(),
 	}
-}
-
-// Close leaves the mesh and stops all goroutines, at the latest when ctx ends. Directors drop the reports of an agent that leaves at once.
-func (m *Mesh) Close(ctx context.Context) error {
-	m.closing.Do(func() {
-		m.stopJoining() // or this node could join again while it leaves
-		m.leave(ctx)
-		m.closed = m.stop(ctx)
-	})
-	return m.closed
-}
-
-// leave sends this agent's last report to the directors, and memberlist's leave message to all nodes.
-func (m *Mesh) leave(ctx context.Context) {
-	reply := make(chan []byte, 1)
-	select {
-	case m.loop.requests.leave <- reply:
-	case <-ctx.Done():
-		return
-	}
-	last := <-reply
-	m.loop.tunnels.sayGoodbye(ctx)
-	if m.list == nil {
-		return
-	}
-	if last != nil {
-		m.sendToDirectors(ctx, last)
-	}
-	if m.loop.o.Role == roleDirector {
-		m.sayGoodbye()
-	}
-	if err := m.list.Leave(bounded(ctx, farewellTime)); err != nil {
-		m.loop.o.Log.Debug("others will find out that this node left", "error", err)
-	}
-}
-
-// sayGoodbye tells the other directors that this one leaves. They do not believe it if agents pass it on.
-func (m *Mesh) sayGoodbye() {
-	name := m.loop.gossip.name
-	var text []byte
-	_ = codec.NewEncoderBytes(&text, msgpack).Encode(struct{ Node, From string }{name, name}) // strings cannot fail
-	goodbye := append([]byte{messageDead}, text...)
-	for _, n := range m.loop.gossip.members.all() {
-		if n.Name == name || member(n).Role != roleDirector {
-			continue
-		}
-		for range goodbyes {
-			if err := m.loop.packets.write(n, goodbye); err != nil {
-				m.loop.o.Log.Debug("director not told that this one leaves", "director", n.Name, "error", err)
-			}
-		}
-	}
-}
-
-// sendToDirectors sends a message over TCP, and waits until all directors have it, at most leaveTime.
-func (m *Mesh) sendToDirectors(ctx context.Context, message []byte) {
-	ctx, cancel := context.WithTimeout(ctx, leaveTime)
-	defer cancel()
-	var sending sync.WaitGroup
-	for _, n := range m.loop.gossip.members.all() {
-		if member(n).Role != roleDirector {
-			continue
-		}
-		// Each sender ends by the transport's own time limit, or when the transport is shut down, which stop does next.
-		sending.Go(func() {
-			if err := m.list.SendReliable(&n, message); err != nil {
-				m.loop.o.Log.Debug("director not told that this agent leaves", "director", n.Name, "error", err)
-			}
-		})
-	}
-	wait(ctx, &sending)
-}
-
-// stop ends all goroutines. It sends nothing to other nodes.
-func (m *Mesh) stop(ctx context.Context) error {
-	close(m.stopped)
-	m.stopJoining()
-	var err error
-	if m.list != nil {
-		err = m.list.Shutdown()
-	}
-	m.stopLoop()
-	m.stopTunnels()
-	if !wait(ctx, &m.running) || !wait(ctx, &m.joining) || !wait(ctx, &m.exchanging) {
-		err = errors.Join(err, fmt.Errorf("mesh is still stopping: %w", ctx.Err()))
-	}
-	m.stopWriter() // last: it writes what the others left
-	if !wait(ctx, &m.writing) {
-		err = errors.Join(err, fmt.Errorf("%v still hangs: %w", m.loop.o.Disk, ctx.Err()))
-	}
-	return err
-}
-
-// wait waits for the group until ctx ends, and says whether it is done.
-func wait(ctx context.Context, group *sync.WaitGroup) bool {
-	done := make(chan struct{})
-	go func() { group.Wait(); close(done) }()
-	select {
-	case <-done:
-		return true
-	case <-ctx.Done():
-	}
-	select {
-	case <-done: // both were ready
-		return true
-	default:
-		return false
-	}
-}
-
-// bounded returns the time until ctx ends, but at most most. It is at least a millisecond, since memberlist waits for ever if it gets 0.
-func bounded(ctx context.Context, most time.Duration) time.Duration {
-	if deadline, ok := ctx.Deadline(); ok {
-		most = min(most, time.Until(deadline))
-	}
-	return max(most, time.Millisecond)
 }

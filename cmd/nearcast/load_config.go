@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"reflect"
 	"slices"
 	"strings"
@@ -210,88 +209,6 @@ func (l *loaded) loadMeshKeys(report zones.Reporter) {
 	valid.File("mesh.identity", l.Mesh.Identity, `a key from "nearcast keygen agent" or "nearcast keygen director"`, err, report)
 }
 
-// assemble makes the set from the zones in the file and the members of catalogs. content provides the zones' contents.
-// prev is the configuration in use, nil at the start.
-func (l *loaded) assemble(content func(z zones.ZoneConfig, path string) *zones.Content, prev *loaded, report zones.Reporter) {
-	l.Zones, l.zoneConfigs = slices.Clone(l.Zones[:l.own]), slices.Clone(l.zoneConfigs[:l.own])
-	fill := func(all []zones.ZoneConfig) {
-		for i, z := range all {
-			if z.File != "" {
-				all[i].Content = content(z, file.Absolute(l.dir, z.File))
-			}
-		}
-	}
-	fill(l.zoneConfigs)
-	inUse := map[string]bool{}
-	if prev != nil {
-		for _, file := range prev.copies() {
-			inUse[file] = true
-		}
-	}
-	l.leftOut = l.addMembers(func(file string) bool {
-		_, err := os.Stat(file)
-		return inUse[file] || err == nil
-	})
-	fill(l.zoneConfigs[l.own:])
-	l.positions = map[string]int{}
-	for i, z := range l.zoneConfigs {
-		l.positions[dns.CanonicalName(z.Name)] = i
-	}
-	l.Set = zones.Load(l.dir, l.regionConfigs, l.zoneConfigs, report)
-}
-
-// contents returns the contents in use.
-func (l *loaded) contents() map[contentKey]*zones.Content {
-	all := map[contentKey]*zones.Content{}
-	if l != nil {
-		for _, z := range l.zoneConfigs {
-			all[contentKey{z.Name, file.Absolute(l.dir, z.File)}] = z.Content
-		}
-	}
-	return all
-}
-
-// A contentKey identifies a content. One file may serve several zones.
-type contentKey struct{ zone, path string }
-
-// reread returns a function that provides the current contents of files. It reuses the contents of unchanged files. If
-// a copy has become invalid, it keeps the content in use.
-func (l *loaded) reread() func(z zones.ZoneConfig, path string) *zones.Content {
-	in := l.contents()
-	return func(z zones.ZoneConfig, path string) *zones.Content {
-		have := in[contentKey{z.Name, path}]
-		if have != nil && !have.Changed() {
-			return have
-		}
-		now := zones.ReadContent(path, dns.CanonicalName(z.Name))
-		if z.Fed && have != nil && have.IsGood() && !now.IsGood() && !now.IsMissing() {
-			return have
-		}
-		return now
-	}
-}
-
-// zones validates the checks and returns the zones in the form that package zones needs.
-func (l *loaded) zones(c *Config, d *document) []zones.ZoneConfig {
-	var all []zones.ZoneConfig
-	for i, z := range c.Zones {
-		for j, svc := range z.Services {
-			checks := svc.validChecks(fmt.Sprintf("zones[%d].services[%d]", i, j), d.report)
-			svc.CheckText = describeChecks(checks, int(svc.Need))
-			l.checks, l.needs = append(l.checks, checks), append(l.needs, int(svc.Need))
-			z.ZoneConfig.Services = append(z.ZoneConfig.Services, svc.ServiceConfig)
-		}
-		for j, a := range z.Announced {
-			checks := Service{Check: a.Check}.validChecks(fmt.Sprintf("zones[%d].announced[%d]", i, j), d.report)
-			a.CheckText = describeChecks(checks, 0)
-			l.announcedChecks, z.ZoneConfig.Announced = append(l.announcedChecks, checks), append(z.ZoneConfig.Announced, a.AnnouncedConfig)
-		}
-		z.ZoneConfig.Fed, z.ZoneConfig.Catalog = len(z.Primaries) > 0, z.Catalog != nil
-		all = append(all, z.ZoneConfig)
-	}
-	return all
-}
-
 const keysForStreams = `the public keys of all directors, because agents that only connect outwards know them by these. "nearcast keygen director --out FILE" makes one`
 
 // need reports missing settings that this node needs.
@@ -339,70 +256,6 @@ func (s source) need(l *loaded, d *document) {
 		}
 		d.problems = append(d.problems, problem{file: "--region", value: s.agent, accepted: "one of " + strings.Join(names, ", ")})
 	}
-}
-
-// loadGeo compiles the table. If nothing has changed, it reuses the table of prev.
-func (l *loaded) loadGeo(dir string, prev *loaded, report zones.Reporter) {
-	var sites []geo.Site
-	if l.Geo.Overrides != "" { // databases have no regions
-		sites = l.sites()
-	}
-	if l.Set != nil && l.Geo.ASN == "" && slices.ContainsFunc(l.Set.WithTemplates(), func(s *zones.Service) bool {
-		return slices.ContainsFunc(s.Rules, func(r zones.Rule) bool { return r.Clients.ASNs != nil })
-	}) {
-		report("geo.asn", nil, "a database of AS numbers, because a rule has asns")
-		return
-	}
-	if most := l.Geo.MaxMoved; most < 0 || most > 100 {
-		report("geo.max_moved", most, "1 to 100 percent")
-	}
-	l.files = append(l.files, l.Geo.Files(dir)...)
-	l.stamp = l.geoStamp()
-	var table *geo.Table
-	if prev != nil {
-		if table = prev.table; table != nil && prev.stamp == l.stamp {
-			l.table, l.refusedGeo = table, prev.refusedGeo
-			return
-		}
-	}
-	l.table = geo.Load(l.Geo, dir, sites, table, report)
-}
-
-// geoStamp returns a text that changes with the geographic data on disk.
-func (l *loaded) geoStamp() string {
-	var sites []geo.Site
-	if l.Geo.Overrides != "" {
-		sites = l.sites()
-	}
-	cfg, files := l.Geo, stampFiles(l.Geo.Files(l.dir))
-	if text := cfg.OverridesText; text != nil {
-		cfg.OverridesText, files = nil, files+healthmesh.Fingerprint([]byte(*text))
-	}
-	return fmt.Sprintf("%v %v %s", cfg, sites, files)
-}
-
-const (
-	defaultMaxMoved = 20 // percent of the world's people
-	toldMoves       = 3  // moves that a warning names
-)
-
-// limitGeo keeps the table of prev if the new one would send too many people to another region. Both are compared under the new configuration, so that its own
-// changes do not count. At the start, prev is nil, and limitGeoAtStart compares.
-func (l *loaded) limitGeo(prev *loaded) {
-	if l.table == nil || prev == nil || prev.table == nil || prev.table == l.table {
-		return
-	}
-	f, most := steer.CompareTables(l.Set, prev.table, l.table), cmp.Or(l.Geo.MaxMoved, defaultMaxMoved)
-	if 100*f.Moved <= float64(most) {
-		return
-	}
-	var moves []string
-	for _, m := range f.Moves[:min(len(f.Moves), toldMoves)] {
-		moves = append(moves, fmt.Sprintf("%.1f %% in %s from %s to %s", 100*m.People, m.Country, shownRegion(m.From), shownRegion(m.To)))
-	}
-	l.table = prev.table
-	l.refusedGeo = fmt.Sprintf("the new geographic data is not in use, because %.1f %% of the world's people would get another region for %s. geo.max_moved allows %d %%. "+
-		"The largest moves: %s. If this is right, run: nearcast accept geo", 100*f.Moved, strings.TrimSuffix(f.Service, "."), most, strings.Join(moves, ", "))
 }
 
 // rankings returns the rankings for a director's snapshots.
