@@ -6,6 +6,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/nearcast/nearcast/healthmesh"
+	"github.com/nearcast/nearcast/healthmesh/wire"
 )
 
 // The example is valid without changes, for directors and agents.
@@ -61,4 +64,34 @@ func TestExampleOffersWhatThereIs(t *testing.T) {
 		t.Fatal("the example has no region that is commented out")
 	}
 	load("the region that is commented out", whole)
+}
+
+// The file for real machines in docs/START.md is complete: with keys and tokens, a director and an agent find no error.
+func TestFileForRealMachines(t *testing.T) {
+	page, err := os.ReadFile("../../docs/START.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	block := regexp.MustCompile("(?s)```yaml\nuser: nearcast\n(.*?)```").FindSubmatch(page) // this machine may not have the user
+	if block == nil {
+		t.Fatal("the page has no such file")
+	}
+	private := map[string]string{}
+	config := regexp.MustCompile(`KEY-OF-[A-Z0-9-]+`).ReplaceAllStringFunc(string(block[1]), func(node string) string {
+		key := wire.NewIdentity()
+		private[node] = key.Private()
+		return key.Public().String()
+	})
+	for node, s := range map[string]source{
+		"KEY-OF-NS1":  {over: overrides{listen: Listen{DNS: []string{"192.0.2.1:53"}}, mesh: "192.0.2.1:7946"}},
+		"KEY-OF-EU-2": {over: overrides{mesh: "203.0.113.7:7946"}, agent: "eu-west"},
+	} {
+		s.path = layout(t, map[string]string{
+			"nearcast.yaml": config, "geo.example.com.zone": testZone, "node.key": private[node], "mesh.key": healthmesh.GenerateKey(),
+			"tokens": "ann operate 6c1f0e5b9a374d28b0d5c7e1f2a39486\n",
+		})
+		if _, err := s.load(builtIn()); err != nil {
+			t.Errorf("%s: %v", node, err)
+		}
+	}
 }
