@@ -145,7 +145,7 @@ func TestCheckAsAnotherUser(t *testing.T) {
 	for _, c := range []struct {
 		mode os.FileMode // of the zone file
 		want string
-	}{{0o644, "good: 1 zones"}, {0o600, "zone: permission denied"}} {
+	}{{0o644, "good: 1 zone"}, {0o600, "zone: permission denied"}} {
 		if err := errors.Join(os.RemoveAll(path("zone")), os.WriteFile(path("zone"), []byte(fedZone(1, "1")), c.mode)); err != nil {
 			t.Fatal(err)
 		}

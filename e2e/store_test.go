@@ -211,7 +211,7 @@ func (c *cluster) useStore(s testStore) {
 	s.put("nearcast.yaml", strings.Replace(config, "database: geo.mmdb, ", "", 1)) // this database has no countries
 	expect(true, "eu-west", "simulate", "--against", s.address)
 	s.put("nearcast.yaml", config)
-	expect(true, "good: 1 zones, 1 services", node("check", 0)...)
+	expect(true, "good: 1 zone, 1 service", node("check", 0)...)
 	expect(true, "region ap-south, by an override", "geo", "lookup", "198.18.0.1")
 	restart()
 	all("one", "", 0, 0)

@@ -67,7 +67,7 @@ func (l *loaded) summary(w io.Writer, path string) {
 	for _, warning := range l.warnings {
 		fmt.Fprintf(w, "warning: %s\n", warning)
 	}
-	fmt.Fprintf(w, "%s: good: %d zones, %d services, %d regions\n", path, len(l.Set.Zones), len(l.Set.Services), len(l.Set.Regions))
+	fmt.Fprintf(w, "%s: good: %s\n", path, l.size())
 	for _, t := range l.Set.Subtrees {
 		fmt.Fprintf(w, "announced: %d regions may announce %s and the names below it\n", len(t.Template.Members), strings.TrimSuffix(t.Under, "."))
 	}

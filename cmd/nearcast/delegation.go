@@ -43,7 +43,7 @@ func (d *delegationCheck) refuseFlags(cmd *cobra.Command) error {
 	return nil
 }
 
-// run checks the zones of a configuration file. Its error has a line for each zone that is not good.
+// run checks the zones of a configuration file. Its error names the zones that are not good.
 func (d *delegationCheck) run(ctx context.Context, w io.Writer, path string) error {
 	if d.port == 0 {
 		return errors.New("--port: 0; accepted: 1 to 65535")
@@ -63,17 +63,20 @@ func (d *delegationCheck) run(ctx context.Context, w io.Writer, path string) err
 	if err != nil {
 		return err
 	}
-	var bad []error
+	var bad []string
 	for i, report := range checker.Check(ctx, chosen) {
 		if i > 0 {
 			fmt.Fprintln(w)
 		}
 		report.Print(w)
 		if !report.Good() {
-			bad = append(bad, errors.New(report.Verdict()))
+			bad = append(bad, strings.TrimSuffix(report.Zone, "."))
 		}
 	}
-	return errors.Join(bad...)
+	if bad != nil {
+		return fmt.Errorf("no good delegation was found for %s", strings.Join(bad, ", "))
+	}
+	return nil
 }
 
 // choose returns the zones that --zone names, or all.

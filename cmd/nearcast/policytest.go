@@ -186,7 +186,7 @@ func runPolicyTests(w io.Writer, path string, tests []policyTest, r *steer.Ranki
 		return fmt.Errorf("%d of %d tests failed", failed, len(tests))
 	}
 	if !asJSON {
-		fmt.Fprintf(w, "%d tests passed\n", len(tests))
+		fmt.Fprintf(w, "%s passed\n", counted(len(tests), "test"))
 	}
 	return nil
 }

@@ -107,8 +107,8 @@ func (d *director) reload(ctx context.Context, by admin.Caller, acceptGeo bool) 
 	if removed != "" {
 		level = slog.LevelWarn
 	}
-	admin.Audit(d.log, level, by, "reload", fmt.Sprintf("applied: %d zones, %d services, snapshot %d%s",
-		len(next.Set.Zones), len(next.Set.Services), d.keeper.Snapshot().Generation, changed+removed+accepted))
+	admin.Audit(d.log, level, by, "reload", fmt.Sprintf("applied: %s, %s, snapshot %d%s",
+		counted(len(next.Set.Zones), "zone"), counted(len(next.Set.Services), "service"), d.keeper.Snapshot().Generation, changed+removed+accepted))
 	return nil
 }
 

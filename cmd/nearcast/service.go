@@ -21,11 +21,24 @@ func (d *director) announce() {
 
 // status describes the configuration in use for "systemctl status". refused is the error of the last reload.
 func (l *loaded) status(refused error) string {
-	text := fmt.Sprintf("%d zones, %d services, %d regions", len(l.Set.Zones), len(l.Set.Services), len(l.Set.Regions))
+	text := l.size()
 	if refused != nil {
 		text += ". The new configuration is not in use: " + refused.Error()
 	}
 	return text
+}
+
+// size says how many zones, services and regions the configuration has.
+func (l *loaded) size() string {
+	return counted(len(l.Set.Zones), "zone") + ", " + counted(len(l.Set.Services), "service") + ", " + counted(len(l.Set.Regions), "region")
+}
+
+// counted returns a text such as "1 zone" or "2 zones".
+func counted(n int, noun string) string {
+	if n == 1 {
+		return "1 " + noun
+	}
+	return fmt.Sprintf("%d %ss", n, noun)
 }
 
 // tellSystemd logs why systemd did not get a message. The node works without systemd.

@@ -53,22 +53,22 @@ func TestPolicyTests(t *testing.T) {
 		t.Fatal(err)
 	}
 	for test, want := range map[string]string{
-		"service: near.geo.example.com, client: {country: DE}, expect: eu-west":                                    "1 tests passed",
+		"service: near.geo.example.com, client: {country: DE}, expect: eu-west":                                    "1 test passed",
 		"service: near.geo.example.com, client: 193.0.6.139, expect: us-east":                                      "client 193.0.6.139 gets eu-west, not us-east\n",
-		"service: near.geo.example.com, client: {country: DE}, down: eu-west, expect: us-east":                     "1 tests passed",
-		"service: near.geo.example.com, client: {subdivision: US-NV}, expect: us-east":                             "1 tests passed",
+		"service: near.geo.example.com, client: {country: DE}, down: eu-west, expect: us-east":                     "1 test passed",
+		"service: near.geo.example.com, client: {subdivision: US-NV}, expect: us-east":                             "1 test passed",
 		"service: near.geo.example.com, client: {country: XX}, expect: us-east":                                    "the database has no clients in XX\n",
-		"service: six.geo.example.com, client: {country: DE}, expect: eu-west":                                     "1 tests passed",
-		"service: a.apps.geo.example.com, client: {country: DE}, expect: eu-west":                                  "1 tests passed",
+		"service: six.geo.example.com, client: {country: DE}, expect: eu-west":                                     "1 test passed",
+		"service: a.apps.geo.example.com, client: {country: DE}, expect: eu-west":                                  "1 test passed",
 		"service: b.a.geo.example.com, client: {country: DE}, expect: eu-west":                                     "no service has the name",
-		"service: six.geo.example.com, client: 193.0.6.139, expect: eu-west":                                       "1 tests passed",
+		"service: six.geo.example.com, client: 193.0.6.139, expect: eu-west":                                       "1 test passed",
 		"service: two.geo.example.com, client: 193.0.6.139, expect: us-east":                                       "client 193.0.6.139 gets eu-west, not us-east\n",
-		"service: shared.geo.example.com, client: {country: DE}, expect: [us-east, eu-west]":                       "1 tests passed",
+		"service: shared.geo.example.com, client: {country: DE}, expect: [us-east, eu-west]":                       "1 test passed",
 		"service: shared.geo.example.com, client: {country: DE}, expect: us-east":                                  "eu-west, not us-east\n",
 		"service: shared.geo.example.com, client: {country: DE}, expect: eu-west":                                  "us-east, not eu-west\n",
-		"service: shared.geo.example.com, client: {continent: EU}, drained: us-east, expect: eu-west":              "1 tests passed",
+		"service: shared.geo.example.com, client: {continent: EU}, drained: us-east, expect: eu-west":              "1 test passed",
 		"service: near.geo.example.com, client: {country: DE}, down: [us-east, eu-west], expect: [last_resort]":    "gets eu-west, not last_resort\n",
-		"service: near.geo.example.com, client: {country: DE}, down: [us-east, eu-west], expect: eu-west, name: x": "1 tests passed",
+		"service: near.geo.example.com, client: {country: DE}, down: [us-east, eu-west], expect: eu-west, name: x": "1 test passed",
 	} {
 		file := filepath.Join(t.TempDir(), "test.yaml")
 		if err := os.WriteFile(file, []byte("- {"+test+"}\n"), 0o600); err != nil {
@@ -80,7 +80,7 @@ func TestPolicyTests(t *testing.T) {
 		}
 		var out bytes.Buffer
 		err = runPolicyTests(&out, file, tests, rankings, false)
-		if got := fmt.Sprintln(out.String(), err); !strings.Contains(got, want) || (err == nil) != (want == "1 tests passed") {
+		if got := fmt.Sprintln(out.String(), err); !strings.Contains(got, want) || (err == nil) != (want == "1 test passed") {
 			t.Errorf("%s: %s, want %s", test, got, want)
 		}
 	}
@@ -122,8 +122,8 @@ func TestTrialsWithLoads(t *testing.T) {
 		want string
 	}{
 		{[]string{"test", in("test.yaml"), "-c", path}, "share regions, so some get us-east, not eu-west"},
-		{[]string{"test", in("test.yaml"), "-c", in("without.yaml")}, "1 tests passed"},
-		{[]string{"test", in("enough.yaml"), "-c", path}, "1 tests passed"},
+		{[]string{"test", in("test.yaml"), "-c", in("without.yaml")}, "1 test passed"},
+		{[]string{"test", in("enough.yaml"), "-c", path}, "1 test passed"},
 		{[]string{"test", in("wrong.yaml"), "-c", path}, `load: "eu" is not one of the regions us-east, eu-west`},
 		{[]string{"test", in("two.yaml"), "-c", path}, "so that all tests are in one list"},
 		{[]string{"test", in("twice.yaml"), "-c", path}, "line 1: a key for the second time"},

@@ -92,7 +92,7 @@ func makeStatus(node string, s *steer.Snapshot, v *view.View, transferred []dnss
 	if v.Isolated {
 		st.Warnings = append(st.Warnings, "this director gets no reports, so its answers do not follow failures. Read its log. Check that agents run, that no firewall blocks them, and that it has the same gossip key and mesh.label")
 	}
-	for _, region := range s.Set.Regions {
+	for i, region := range s.Set.Regions {
 		r := v.Regions[region.Name]
 		out := r != nil && r.Order != nil && takes(*r.Order) == 1 // then an operator often stops its agents
 		if r != nil && r.Silent && !out && !v.Isolated {
@@ -102,7 +102,7 @@ func makeStatus(node string, s *steer.Snapshot, v *view.View, transferred []dnss
 			}
 			st.Warnings = append(st.Warnings, text)
 		}
-		if steer.CannotReadLoad(region, r) && !out {
+		if steer.CannotReadLoad(region, r) && !out && st.Regions[i].State != health.Down.String() { // a region that is down has no clients
 			st.Warnings = append(st.Warnings, fmt.Sprintf("the agents of %s cannot read its load, so nearcast does not know if the region is full; see if the load source runs (regions[].load). The log of %s says what fails",
 				region.Name, strings.Join(r.Agents[:min(len(r.Agents), namedNodes)], ", ")))
 		}
@@ -184,9 +184,9 @@ func refusals(v *view.View) (warnings []string) {
 		return strings.Join(names, ", ")
 	}
 	if nodes := named(view.OtherGossipKey); nodes != "" && len(v.Members) > 1 {
-		warnings = append(warnings, "these nodes run, but probably have another gossip key than this director: "+nodes+"; copy mesh.key_file from this director, and restart them. If the keys are the same, compare mesh.label")
+		warnings = append(warnings, "these nodes run, but probably have another gossip key than this director: "+nodes+"; copy mesh.key_file from this director, and restart them")
 	} else if nodes != "" {
-		warnings = append(warnings, "this director probably has another gossip key than the other nodes: "+nodes+"; copy mesh.key_file from a node that works, and restart the nodes that have another one. If the keys are the same, compare mesh.label")
+		warnings = append(warnings, "this director probably has another gossip key than the other nodes: "+nodes+"; copy mesh.key_file from a node that works, and restart this director")
 	}
 	if nodes := named(view.UnlistedKey); nodes != "" {
 		warnings = append(warnings, "these nodes run, but this director refuses them, because its configuration does not list their public keys: "+nodes+

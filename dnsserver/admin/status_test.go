@@ -103,8 +103,9 @@ func TestRegionsWithoutAgents(t *testing.T) {
 // There is a warning of a load that cannot be read. The agents of a drained region may have nothing to read.
 func TestRegionsWithAnUnknownLoad(t *testing.T) {
 	s, v := snapshot(t)
-	s.Set.Regions[0].ReadsLoad, s.Set.Regions[1].ReadsLoad = true, true // no agent of eu-west reports
-	us := *v.Regions["us-east"]
+	s.Set.Regions[0].ReadsLoad, s.Set.Regions[1].ReadsLoad = true, true
+	us, eu := *v.Regions["us-east"], v.Regions["eu-west"]
+	eu.Silent, eu.Agents = false, []string{"other"} // eu-west is down, so its load does not matter
 	for name, c := range map[string]struct {
 		change func(*view.Region)
 		want   bool
@@ -116,7 +117,7 @@ func TestRegionsWithAnUnknownLoad(t *testing.T) {
 	} {
 		r := us
 		c.change(&r)
-		st := makeStatus("ns1", s, &view.View{Regions: map[string]*view.Region{"us-east": &r, "eu-west": v.Regions["eu-west"]}}, nil, time.Now())
+		st := makeStatus("ns1", s, &view.View{Regions: map[string]*view.Region{"us-east": &r, "eu-west": eu}}, nil, time.Now())
 		text := strings.Join(st.Warnings, "\n")
 		if strings.Count(text, "cannot read its load") != map[bool]int{true: 1}[c.want] || c.want && !strings.Contains(text, "the agents of us-east cannot read its load, so nearcast does not know if the region is full; see if the load source runs (regions[].load). The log of agent says what fails") {
 			t.Errorf("%s: %s", name, text)

@@ -41,7 +41,7 @@ func (l *Limiter) end(level slog.Level, first string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if more := l.received[level] - l.lines; more > 0 {
-		l.log.Log(context.Background(), level, "more such lines were left out in the last minute", "number", more, "first", first)
+		l.log.Log(context.Background(), level, "no new event: some lines of the last minute were not logged", "number", more, "like", first)
 	}
 	l.received[level] = 0
 }
