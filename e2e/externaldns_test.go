@@ -118,6 +118,7 @@ func TestExternalDNS(t *testing.T) {
 		name := "external-dns-" + f.names[r]
 		f.procs[name] = startProcess(t, filepath.Join(f.dir, name+".log"), exec.Command(program, "--provider=webhook", "--webhook-provider-url="+k.webhook, "--registry="+registry,
 			"--source=connector", "--connector-source-server="+k.source, "--policy=sync", "--interval=1s", "--metrics-address=127.0.0.1:0"), func(f func()) { f() })
+		t.Cleanup(func() { f.stop(name, syscall.SIGKILL) }) // before its webhook closes, which it would not survive
 		clusters = append(clusters, k)
 	}
 	change := func(region int, endpoints []ednsEndpoint) {
