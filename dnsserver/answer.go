@@ -23,8 +23,8 @@ type BatchContext struct {
 	Journals journals                           // recent changes of the zones, by name
 	Notified func(zone string, from netip.Addr) // called for zones with a newer version at their primaries; may be nil
 
-	challenges    challengeNames // nil: there are none
-	refusedUpdate func(*update)  // called for updates with a valid signature that are refused; may be nil
+	challenges    *challengeNames // nil: there are none
+	refusedUpdate func(*update)   // called for updates with a valid signature that are refused; may be nil
 	// accepted is set by Answer if it has accepted an update. The caller must finish it, and send the reply.
 	accepted *update
 
@@ -77,7 +77,7 @@ func fast(out, q []byte, source netip.Addr, t Transport, b *BatchContext, meter 
 	if r.renamed || r.hinted() || t.isStream() && r.reach(&v) > zones.MaxPointer || r.zone != nil && r.zone.Catalog || r.alias && r.follows(b.Snapshot) {
 		return nil, false
 	}
-	switch b.limit(t, &v, source, classOf(r.rcode, r.answers > 0, r.aa)) {
+	switch b.limit(t, &v, source, classOf(r.rcode, r.answers > 0, r.aa), r.reach(&v)) {
 	case drop:
 		return nil, true
 	case slip:

@@ -1,8 +1,11 @@
 package dnsserver
 
 import (
+	"bytes"
 	"fmt"
+	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 
 	"github.com/miekg/dns"
@@ -29,15 +32,52 @@ const (
 // users would get no address.
 type Challenges struct {
 	names atomic.Pointer[challengeNames]
+
+	mu    sync.Mutex         // guards the fields below, and orders the changes of names
+	ended bool               // see End
+	all   []health.Challenge // sorted by name
+	zones *zones.Set         // in use; nil before the server starts
 }
 
-// challengeNames has a node for each name with challenges, and an empty node for each name above these. The keys are in wire format. It is immutable.
-type challengeNames map[string]*zones.Node
+// challengeNames has the challenges in the form that queries need. It is immutable.
+type challengeNames struct {
+	nodes  map[string]*zones.Node    // by name in wire format: a node for each name with challenges, and an empty node for each name above these
+	signed map[string]*zones.Overlay // by name of the zone, if the director signs it
+	ended  bool
+}
 
 // Set replaces all challenges. They must be sorted by name.
 func (c *Challenges) Set(all []health.Challenge) {
-	names, empty := challengeNames{}, &zones.Node{}
-	for len(all) > 0 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.all = slices.Clone(all)
+	c.compile()
+}
+
+// End says that new challenges do not arrive any more, because the director stops. From then on, it does not deny a name that can have challenges. It answers SERVFAIL, so
+// that resolvers ask another director.
+func (c *Challenges) End() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.ended = true
+	c.compile()
+}
+
+// follow signs the challenges for a new version of the zones. c can be nil.
+func (c *Challenges) follow(set *zones.Set) {
+	if c == nil {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.zones = set
+	c.compile()
+}
+
+func (c *Challenges) compile() {
+	names, empty := &challengeNames{map[string]*zones.Node{}, map[string]*zones.Overlay{}, c.ended}, &zones.Node{}
+	signed := map[*zones.Zone][][]dns.RR{}
+	for all := c.all; len(all) > 0; {
 		name := all[0].Name
 		var rrs []dns.RR
 		for ; len(all) > 0 && all[0].Name == name; all = all[1:] {
@@ -49,38 +89,53 @@ func (c *Challenges) Set(all []health.Challenge) {
 		}
 		var buf [maxName]byte
 		wire := buf[:wireName(buf[:], name)]
-		names[string(wire)] = &zones.Node{Name: name, Sets: []*zones.RRset{set}}
-		for wire = wire[1+int(wire[0]):]; len(wire) > 1 && names[string(wire)] == nil; wire = wire[1+int(wire[0]):] {
-			names[string(wire)] = empty
+		if c.zones != nil {
+			if z := c.zones.Find(wire).Zone; z != nil && z.IsSigned() && z.Signer.Signs() {
+				signed[z] = append(signed[z], rrs)
+			}
+		}
+		names.nodes[string(wire)] = &zones.Node{Name: name, Sets: []*zones.RRset{set}}
+		for wire = wire[1+int(wire[0]):]; len(wire) > 1 && names.nodes[string(wire)] == nil; wire = wire[1+int(wire[0]):] {
+			names.nodes[string(wire)] = empty
 		}
 	}
-	c.names.Store(&names)
+	for z, sets := range signed {
+		names.signed[z.Name] = c.zones.NewOverlay(z, sets)
+	}
+	if len(names.nodes) == 0 && !c.ended {
+		names = nil
+	}
+	c.names.Store(names)
 }
 
 // current returns the names, nil if there are none. c can be nil.
-func (c *Challenges) current() challengeNames {
+func (c *Challenges) current() *challengeNames {
 	if c == nil {
 		return nil
 	}
-	if names := c.names.Load(); names != nil && len(*names) > 0 {
-		return *names
-	}
-	return nil
+	return c.names.Load()
 }
 
-// match returns the match for a name, from its match in the zones. Records of the zone come first. A name above a challenge exists only if it would be missing: resolvers
-// that ask for one label after the other stop at NXDOMAIN (RFC 8020).
-func (c challengeNames) match(name []byte, m zones.Match, s *Settings) zones.Match {
-	n := c[string(name)]
-	if n == nil || !isVacant(m) || n.Sets == nil && m.Kind != zones.Missing || s.challenges[m.Zone.Name] == nil {
-		return m
+// match returns the match for a query, from its match in the zones. Records of the zone come first. A name above a challenge exists only if it would be missing: resolvers
+// that ask for one label after the other stop at NXDOMAIN (RFC 8020). The overlay is for the proofs in a signed zone, and can be nil.
+func (c *challengeNames) match(name []byte, qtype uint16, m zones.Match, s *Settings) (zones.Match, *zones.Overlay) {
+	if m.Zone == nil || s.challenges[m.Zone.Name] == nil {
+		return m, nil
 	}
-	return zones.Match{Kind: zones.Exact, Zone: m.Zone, Node: n}
-}
-
-// isVacant tells if a name is in a zone, and has no records of its own there.
-func isVacant(m zones.Match) bool {
-	return m.Kind == zones.Missing || m.Kind == zones.Wildcard || m.Kind == zones.Exact && m.Node.Sets == nil && m.Node.Service == nil
+	if c.ended && m.IsVacant() && bytes.HasPrefix(name, []byte("\x0f_acme-challenge")) {
+		return zones.Match{Kind: zones.Unserved, Zone: m.Zone}, nil
+	}
+	if m.Zone.IsSigned() {
+		o := c.signed[m.Zone.Name]
+		if o != nil {
+			m = o.Match(name, qtype, m)
+		}
+		return m, o
+	}
+	if n := c.nodes[string(name)]; n != nil && m.IsVacant() && (n.Sets != nil || m.Kind == zones.Missing) {
+		m = zones.Match{Kind: zones.Exact, Zone: m.Zone, Node: n}
+	}
+	return m, nil
 }
 
 // isChallengeName tells if an absolute name in lower case can have challenges.

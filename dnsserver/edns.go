@@ -26,6 +26,7 @@ var (
 	failOpen = &extended{dns.ExtendedErrorCodeOther, "all regions down: failing open"} // there is no registered code for this
 	stale    = &extended{dns.ExtendedErrorCodeStaleAnswer, "cut off from the regions: steered by the last view"}
 	notAuth  = &extended{dns.ExtendedErrorCodeNotAuthoritative, "in no zone of this server"}
+	stopping = &extended{dns.ExtendedErrorCodeNotReady, "this server stops: ask another one"}
 	notReady = &extended{dns.ExtendedErrorCodeNotReady, "the zone is not there, or expired"}
 	onlyIN   = &extended{dns.ExtendedErrorCodeNotSupported, "only class IN"}
 	notForIt = &extended{dns.ExtendedErrorCodeProhibited, "not for this client"}

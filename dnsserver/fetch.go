@@ -123,8 +123,8 @@ func (f *zoneRefresher) fetchNewer(ctx context.Context, zone string, rule *fedRu
 		return nil, "", err
 	}
 	soa = rrs[0].(*dns.SOA)
-	if have != nil && !newer(soa.Serial, have.Serial()) {
-		return nil, "", fmt.Errorf("serial %d was transferred, and is not newer than ours, %d", soa.Serial, have.Serial())
+	if have != nil && !newer(soa.Serial, have.SourceSerial()) {
+		return nil, "", fmt.Errorf("serial %d was transferred, and is not newer than ours, %d", soa.Serial, have.SourceSerial())
 	}
 	if text, err = zones.Text(rrs); err != nil {
 		return nil, "", err

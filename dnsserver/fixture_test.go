@@ -165,8 +165,8 @@ var regions = []zones.RegionConfig{
 	{Name: "eu", Location: []float64{50.11, 8.68}, Capacity: 100},
 }
 
-// load compiles the zones with services.
-func load(t testing.TB, services []zones.ServiceConfig) *zones.Set {
+// load compiles the zones with services, after the changes.
+func load(t testing.TB, services []zones.ServiceConfig, changes ...func(*zones.ZoneConfig)) *zones.Set {
 	t.Helper()
 	dir := t.TempDir()
 	var configs []zones.ZoneConfig
@@ -179,6 +179,9 @@ func load(t testing.TB, services []zones.ServiceConfig) *zones.Set {
 			t.Fatal(err)
 		}
 		configs = append(configs, zones.ZoneConfig{Name: name, File: name})
+		for _, change := range changes {
+			change(&configs[len(configs)-1])
+		}
 	}
 	configs[0].Services = services
 	set := zones.Load(dir, regions, configs, func(key string, value any, accepted string) { t.Errorf("%s: %v: %s", key, value, accepted) })
@@ -223,10 +226,14 @@ func serverOf(s *BatchContext, listen ...string) Options {
 // build makes a BatchContext in which only checked endpoints are not up. Without a table, no network has a known place.
 func build(t testing.TB, services []zones.ServiceConfig, table *geo.Table) *BatchContext {
 	t.Helper()
+	return buildFrom(t, load(t, services), table)
+}
+
+func buildFrom(t testing.TB, set *zones.Set, table *geo.Table) *BatchContext {
+	t.Helper()
 	if table == nil {
 		table = geo.FromCompact(&compact.Data{})
 	}
-	set := load(t, services)
 	v := &view.View{Regions: map[string]*view.Region{}}
 	for _, r := range regions {
 		v.Regions[r.Name] = &view.Region{Endpoints: map[health.EndpointID]view.Endpoint{}}

@@ -118,6 +118,11 @@ func (req *request) add(r *result, owner string) {
 	if r.authority != nil {
 		req.reply.Ns = append(req.reply.Ns, r.authority.RRs...)
 	}
+	for _, set := range r.proof {
+		if set != nil && !has(req.reply.Ns, set.RRs[0]) { // several names of the chain can need the same proof
+			req.reply.Ns = append(req.reply.Ns, set.RRs...)
+		}
+	}
 	if r.glue != nil {
 		req.reply.Extra = append(req.reply.Extra, r.glue.RRs...)
 	}

@@ -68,13 +68,16 @@ const (
 
 func newLimiter() *limiter { return &limiter{seed: maphash.MakeSeed()} }
 
-// allow tells if a network may get one more reply of a class. now is in microseconds since any fixed time, rate is in
+// limitUnit is how many octets count as one reply. A longer reply counts several times, so that signatures do not make a flood stronger.
+const limitUnit = 256
+
+// allow tells if a network may get one more reply of a class, which counts as units replies. now is in microseconds since any fixed time, rate is in
 // replies per second.
-func (l *limiter) allow(source netip.Addr, c class, rate int, now uint64) bool {
+func (l *limiter) allow(source netip.Addr, c class, units, rate int, now uint64) bool {
 	h := l.hash(source, c)
 	set := &l.cells[h%limitSets]
 	tag := h &^ clockMask
-	interval := max(second/uint64(rate), 1)
+	interval := min(uint64(units)*max(second/uint64(rate), 1), second)
 	for range limitTries {
 		cell, old := choose(set, tag, now)
 		ahead := uint64(0)
@@ -129,13 +132,13 @@ func (l *limiter) hash(source netip.Addr, c class) uint64 {
 	return maphash.Bytes(l.seed, b[:])
 }
 
-// limit returns the action for the reply of a class to the query v.
-func (b *BatchContext) limit(t Transport, v *query, source netip.Addr, c class) action {
+// limit returns the action for the reply of a class to the query v. size is the length of the reply if all fits.
+func (b *BatchContext) limit(t Transport, v *query, source netip.Addr, c class, size int) action {
 	rate := b.Settings.rate
 	if b.Limiter == nil || t.isStream() || rate == 0 || v.validCookie || b.Settings.exempt.Contains(source) {
 		return send
 	}
-	if b.Limiter.allow(source, c, rate, uint64(b.Now.UnixMicro())) {
+	if b.Limiter.allow(source, c, 1+max(min(size, v.limit(t))-1, 0)/limitUnit, rate, uint64(b.Now.UnixMicro())) {
 		return send
 	}
 	a := drop

@@ -149,8 +149,8 @@ func TestRateLimitUnderFlood(t *testing.T) {
 	lost := 0
 	for i := range flood {
 		now++ // a million per second
-		l.allow(address(random.Uint32()), classData, rate, now)
-		if i%100 == 0 && !l.allow(address(uint32(i/100%victims)<<8), classData, rate, now) { // 100 per second for each
+		l.allow(address(random.Uint32()), classData, 1, rate, now)
+		if i%100 == 0 && !l.allow(address(uint32(i/100%victims)<<8), classData, 1, rate, now) { // 100 per second for each
 			lost++
 		}
 	}
@@ -168,7 +168,7 @@ func TestRateLimitIsShared(t *testing.T) {
 	for range workers {
 		wg.Go(func() {
 			for range rate {
-				if l.allow(resolver, classData, rate, 1e15) {
+				if l.allow(resolver, classData, 1, rate, 1e15) {
 					allowed.Add(1)
 				}
 			}

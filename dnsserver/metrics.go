@@ -1,6 +1,8 @@
 package dnsserver
 
 import (
+	"time"
+
 	"github.com/prometheus/client_golang/prometheus"
 )
 
@@ -26,6 +28,10 @@ var (
 		"1 for each zone that this director cannot serve, because it was not transferred yet, or has expired.", []string{"zone"}, nil)
 	expiresDesc = prometheus.NewDesc("nearcast_zone_expires_seconds",
 		"Time until the copy of a zone expires, for each zone whose primaries did not confirm it when they were asked last.", []string{"zone"}, nil)
+	signedForDesc = prometheus.NewDesc("nearcast_zone_signatures_expire_seconds",
+		"Time until the first signature of a zone ends, for each signed zone (DNSSEC).", []string{"zone"}, nil)
+	signaturesDesc = prometheus.NewDesc("nearcast_signatures_total",
+		"Signatures that this director computed, for each zone that it signs (DNSSEC).", []string{"zone"}, nil)
 	feedsDesc = prometheus.NewDesc("nearcast_zone_refreshes_total",
 		"Transfers of zones from primaries, by result: applied (a new version is served), failed (no primary had a valid zone; failures in a row count once).",
 		[]string{"result"}, nil)
@@ -51,7 +57,7 @@ func (s *Server) Answers() (n uint64) {
 
 // Describe implements prometheus.Collector.
 func (s *Server) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{queriesDesc, typesDesc, answersDesc, failOpenDesc, droppedDesc, limitedDesc, serialDesc, unservedDesc, expiresDesc, feedsDesc, notifiesDesc, connsDesc} {
+	for _, d := range []*prometheus.Desc{queriesDesc, typesDesc, answersDesc, failOpenDesc, droppedDesc, limitedDesc, serialDesc, unservedDesc, expiresDesc, signedForDesc, signaturesDesc, feedsDesc, notifiesDesc, connsDesc} {
 		ch <- d
 	}
 }
@@ -99,6 +105,12 @@ func (s *Server) Collect(ch chan<- prometheus.Metric) {
 			ch <- prometheus.MustNewConstMetric(serialDesc, prometheus.GaugeValue, float64(z.Serial()), z.Name)
 		} else {
 			ch <- prometheus.MustNewConstMetric(unservedDesc, prometheus.GaugeValue, 1, z.Name)
+		}
+		if z.IsSigned() {
+			ch <- prometheus.MustNewConstMetric(signedForDesc, prometheus.GaugeValue, time.Until(z.Expires).Seconds(), z.Name)
+		}
+		if z.Signer != nil {
+			ch <- prometheus.MustNewConstMetric(signaturesDesc, prometheus.CounterValue, float64(z.Signer.Made()), z.Name)
 		}
 	}
 	for zone := range s.refresher.errors() {

@@ -306,7 +306,7 @@ func (s *Server) Transferred() []TransferredZone {
 		}
 		t := TransferredZone{Name: z.Name}
 		if z.Absent == "" {
-			serial := z.Serial()
+			serial := z.SourceSerial()
 			t.Serial = &serial
 		}
 		if at, err := zones.Confirmed(rule.file); err == nil {
@@ -379,18 +379,18 @@ func (f *zoneRefresher) refresh(ctx context.Context, zone string, first netip.Ad
 		have := f.zone(zone)
 		switch {
 		case err != nil:
-		case have == nil || newer(serial, have.Serial()):
+		case have == nil || newer(serial, have.SourceSerial()):
 			if err = f.fetchVersion(ctx, zone, rule, p, have); err == nil {
 				return nil
 			}
 			refused = true
-		case serial == have.Serial():
+		case serial == have.SourceSerial():
 			if err = f.confirm(zone, rule.file); err == nil {
 				confirmed = true
 			}
 		default:
-			err = fmt.Errorf("its serial %d is older than ours, %d", serial, have.Serial())
-			f.warnings.Log(slog.LevelWarn, "a primary is behind", "zone", zone, "primary", p.address, "serial", serial, "ours", have.Serial())
+			err = fmt.Errorf("its serial %d is older than ours, %d", serial, have.SourceSerial())
+			f.warnings.Log(slog.LevelWarn, "a primary is behind", "zone", zone, "primary", p.address, "serial", serial, "ours", have.SourceSerial())
 		}
 		if err != nil {
 			if failed, ok := errors.AsType[*net.OpError](err); ok {

@@ -52,7 +52,7 @@ func (r *result) reach(v *query) int {
 	for _, set := range r.answer[:r.answers] {
 		n += len(set.Packed.Wire)
 	}
-	for _, set := range [...]*zones.RRset{r.authority, r.glue} {
+	for _, set := range [...]*zones.RRset{r.authority, r.proof[0], r.proof[1], r.proof[2], r.glue} {
 		if set != nil {
 			n += len(set.Packed.Wire)
 		}
@@ -70,6 +70,11 @@ func (w *writer) sections(r *result) (all bool) {
 	ns := 0
 	if fits {
 		ns, fits = w.append(r.authority)
+	}
+	if fits && r.proof[0] != nil {
+		var proofs int
+		proofs, fits = w.section(r.proof[:])
+		ns += proofs
 	}
 	if !fits {
 		w.b, an, ns = w.b[:first], 0, 0

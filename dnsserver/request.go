@@ -26,7 +26,7 @@ func slow(out, q []byte, source netip.Addr, t Transport, b *BatchContext, meter 
 	if req.parts != nil { // this function sends a single message, but a transfer has many
 		req.refuse(notForIt)
 	}
-	switch b.limit(t, &req.v, source, classOf(req.reply.Rcode, len(req.reply.Answer) > 0, req.reply.Authoritative)) {
+	switch b.limit(t, &req.v, source, classOf(req.reply.Rcode, len(req.reply.Answer) > 0, req.reply.Authoritative), req.size()) {
 	case drop:
 		return nil
 	case slip:
@@ -45,6 +45,13 @@ func newRequest(q []byte, source netip.Addr, t Transport, b *BatchContext, meter
 	req.read(q)
 	req.v.admit(b, source, t)
 	return req
+}
+
+// size returns about how long the reply will be, in octets.
+func (req *request) size() int {
+	m := req.reply
+	m.Compress = true
+	return m.Len()
 }
 
 // slip reduces the reply to the part that makes an honest client try again. A reply without a question has only that

@@ -15,15 +15,17 @@ import (
 type result struct {
 	rcode     int
 	aa        bool
-	zone      *zones.Zone // nil if no zone has the name
-	answer    [zones.MaxAnswers]*zones.RRset
-	answers   int            // number of sets in answer
-	authority *zones.RRset   // nil if there is none
-	glue      *zones.RRset   // additional records that the reply must have; nil if there are none
-	extra     []*zones.RRset // additional records that the reply may have
-	alias     bool           // the answer is a CNAME in place of the requested records
-	renamed   bool           // the answer is a DNAME above the name
-	service   *zones.Service // nil if the answer does not depend on the client; otherwise pick is valid
+	zone      *zones.Zone                        // nil if no zone has the name
+	answer    [zones.MaxAnswers + 1]*zones.RRset // with room for the signatures of several regions
+	answers   int                                // number of sets in answer
+	authority *zones.RRset                       // nil if there is none
+	proof     zones.Proof                        // follows authority
+	signed    bool                               // the client asks for signatures, and the zone has them
+	glue      *zones.RRset                       // additional records that the reply must have; nil if there are none
+	extra     []*zones.RRset                     // additional records that the reply may have
+	alias     bool                               // the answer is a CNAME in place of the requested records
+	renamed   bool                               // the answer is a DNAME above the name
+	service   *zones.Service                     // nil if the answer does not depend on the client; otherwise pick is valid
 	pick      steer.Pick
 	scope     int       // ECS scope, in bits
 	ede       *extended // nil if there is none
@@ -36,15 +38,19 @@ func (r *result) resolve(b *BatchContext, name []byte, v *query, source netip.Ad
 	if v.qtype == dns.TypeDS && m.Kind == zones.Exact && m.Zone.Above.Zone != nil && len(name) == len(m.Zone.Wire) {
 		m = m.Zone.Above // the parent zone has the DS (RFC 4035, section 3.1.4.1)
 	}
+	var overlay *zones.Overlay
 	if b.challenges != nil {
-		m = b.challenges.match(name, m, b.Settings)
+		m, overlay = b.challenges.match(name, v.qtype, m, b.Settings)
 	}
-	r.zone, r.aa = m.Zone, true
+	r.zone, r.aa, r.signed = m.Zone, true, v.do && m.Zone != nil && m.Zone.IsSigned()
 	switch m.Kind {
 	case zones.NotAuth:
 		r.rcode, r.aa, r.ede = dns.RcodeRefused, false, notAuth
 	case zones.Unserved:
 		r.rcode, r.aa, r.ede = dns.RcodeServerFailure, false, notReady
+		if m.Zone.Absent == "" { // see Challenges.End
+			r.ede, r.signed = stopping, false
+		}
 	case zones.Missing:
 		r.rcode = dns.RcodeNameError
 		r.authority = m.Zone.Negative
@@ -59,6 +65,13 @@ func (r *result) resolve(b *BatchContext, name []byte, v *query, source netip.Ad
 			r.authority = cmp.Or(r.pick.Negative, m.Zone.Negative)
 			r.scope = 0 // resolvers cache negative answers for all of their clients (RFC 7871, section 7.4)
 		}
+	}
+	switch {
+	case !r.signed:
+	case r.denies():
+		r.authority, r.proof = r.authority.For(true), m.Zone.Deny(name, m, overlay)
+	case m.Kind == zones.Wildcard:
+		r.proof = m.Zone.ProveWildcard(name, m, overlay)
 	}
 }
 
@@ -77,8 +90,10 @@ func (r *result) refer(cut *zones.Cut, name []byte, v *query) {
 		return
 	}
 	r.aa = false
-	r.authority = cut.NS // a signed zone would also send the DS (RFC 4035, section 3.1.4), but no zone is signed
-	r.glue, r.extra = cut.Glue, cut.Beside
+	if r.signed {
+		cut = cut.Signed
+	}
+	r.authority, r.glue, r.extra = cut.NS, cut.Glue, cut.Beside
 }
 
 func labels(name []byte) (n int) {
@@ -93,7 +108,7 @@ func (r *result) node(b *BatchContext, n *zones.Node, v *query, source netip.Add
 	t := v.qtype
 	svc := n.Service
 	switch {
-	case svc != nil && (svc.CNAME || t == dns.TypeA || t == dns.TypeAAAA):
+	case svc != nil && (svc.CNAME && n.RRset(t) == nil || t == dns.TypeA || t == dns.TypeAAAA):
 		r.steer(b, svc, t, v, source)
 	case t != dns.TypeANY:
 		if r.add(n.RRset(t)); r.answers == 0 {
@@ -123,9 +138,14 @@ func (r *result) steer(b *BatchContext, svc *zones.Service, qtype uint16, v *que
 	if svc.CNAME {
 		r.pick.N = 1
 	}
-	for _, set := range r.pick.Sets[:r.pick.N] {
-		r.add(set)
+	var signatures *zones.RRset
+	if r.signed {
+		signatures = r.pick.Sign()
 	}
+	for _, set := range r.pick.Sets[:r.pick.N] {
+		r.put(set)
+	}
+	r.put(signatures)
 }
 
 // pick returns a service's answer for the client, with its scope and its extended error.
@@ -141,7 +161,10 @@ func (v *query) pick(b *BatchContext, svc *zones.Service, qtype uint16, source n
 	return p, c.Scope(p.Scope), ede
 }
 
-func (r *result) add(set *zones.RRset) {
+// add adds records to the answer, with their signatures if the client gets them. set can be nil.
+func (r *result) add(set *zones.RRset) { r.put(set.For(r.signed)) }
+
+func (r *result) put(set *zones.RRset) {
 	if set != nil {
 		r.answer[r.answers] = set
 		r.answers++

@@ -57,7 +57,7 @@ type Config struct {
 // Without a limit, attackers could use the director to flood a victim with replies to forged queries. TCP, TLS and
 // clients with a valid cookie have no limit.
 type RateLimitConfig struct {
-	// How many replies a client network gets in a second, 0 to 1000000. The director counts positive answers, negative
+	// How many replies a client network gets in a second, 0 to 1000000. A reply counts once for each 256 octets, so a reply of 600 octets counts three times. The director counts positive answers, negative
 	// answers, referrals and errors separately. Optional, default 1000. 0 turns the limit off.
 	ResponsesPerSecond *int `mapstructure:"responses_per_second"`
 	// Some queries over the limit get a short reply, which tells the client to try again over TCP. With 2, it is every second query. With 3, it is every

@@ -28,15 +28,16 @@ const (
 
 // Why an update is refused. The texts are short, because a reply over UDP must have room for them.
 var (
-	unsignedUpdate = &extended{dns.ExtendedErrorCodeProhibited, "sign the update with a key of dns.keys"}
-	notAZone       = &extended{dns.ExtendedErrorCodeNotAuthoritative, "this server has no zone with this name"}
-	steeredUpdate  = &extended{dns.ExtendedErrorCodeProhibited, "this name belongs to a service: change it in nearcast.yaml, or where it is announced"}
-	noPrimary      = &extended{dns.ExtendedErrorCodeNotSupported, "the zone has no primary: edit its zone file, or set zones[].primaries"}
-	otherKey       = &extended{dns.ExtendedErrorCodeProhibited, "add this key to zones[].challenges.keys"}
-	nameInUse      = &extended{dns.ExtendedErrorCodeProhibited, "the zone file has records for this name, or delegates it: remove them"}
-	oddChallenge   = &extended{dns.ExtendedErrorCodeNotSupported, "a challenge is one TXT string without spaces, and has no prerequisites"}
-	tooManyUpdates = &extended{dns.ExtendedErrorCodeOther, "too many updates at once: try again"}
-	silentPrimary  = &extended{dns.ExtendedErrorCodeNoReachableAuthority, "no primary answers: see the log of this server"}
+	unsignedUpdate  = &extended{dns.ExtendedErrorCodeProhibited, "sign the update with a key of dns.keys"}
+	notAZone        = &extended{dns.ExtendedErrorCodeNotAuthoritative, "this server has no zone with this name"}
+	steeredUpdate   = &extended{dns.ExtendedErrorCodeProhibited, "this name belongs to a service: change it in nearcast.yaml, or where it is announced"}
+	noPrimary       = &extended{dns.ExtendedErrorCodeNotSupported, "the zone has no primary: edit its zone file, or set zones[].primaries"}
+	signedElsewhere = &extended{dns.ExtendedErrorCodeNotSupported, "the directors cannot sign this record: set zones[].dnssec.keys"}
+	otherKey        = &extended{dns.ExtendedErrorCodeProhibited, "add this key to zones[].challenges.keys"}
+	nameInUse       = &extended{dns.ExtendedErrorCodeProhibited, "the zone file has records for this name, or delegates it: remove them"}
+	oddChallenge    = &extended{dns.ExtendedErrorCodeNotSupported, "a challenge is one TXT string without spaces, and has no prerequisites"}
+	tooManyUpdates  = &extended{dns.ExtendedErrorCodeOther, "too many updates at once: try again"}
+	silentPrimary   = &extended{dns.ExtendedErrorCodeNoReachableAuthority, "no primary answers: see the log of this server"}
 )
 
 // An update is a request that is accepted, and whose reply has to wait for other servers.
@@ -103,6 +104,9 @@ func (req *request) challengesOf(m *dns.Msg, zone *zones.Zone) ([]health.Challen
 	if !slices.Contains(req.batch.Settings.challenges[zone.Name], req.key) {
 		return nil, otherKey
 	}
+	if zone.IsSigned() && !zone.Signer.Signs() {
+		return nil, signedElsewhere
+	}
 	if len(m.Answer) > 0 {
 		return nil, oddChallenge
 	}
@@ -115,7 +119,7 @@ func (req *request) challengesOf(m *dns.Msg, zone *zones.Zone) ([]health.Challen
 			return nil, notAZone
 		case found.Kind == zones.Unserved:
 			return nil, notReady
-		case !isVacant(found):
+		case !found.IsVacant():
 			return nil, nameInUse
 		}
 		switch txt, _ := rr.(*dns.TXT); { // RFC 2136, section 2.5

@@ -38,6 +38,7 @@ func Build(in Input) *Snapshot {
 		records: make([][families][]records, len(set.Services)),
 		merged:  merges{},
 		shared:  map[recordsKey]*zones.RRset{},
+		signed:  map[signedKey]signedSets{},
 	}
 	if in.Previous != nil && s.SameAnswers(in.Previous) { // most views change only loads
 		return in.Previous
@@ -51,6 +52,7 @@ func Build(in Input) *Snapshot {
 					s.records[i][f][j] = p.records[i][f][j]
 				}
 			}
+			s.signAhead(svc, f, in.Previous)
 			s.answers[i][f] = s.compileAnswers(svc, f, &in, known)
 		}
 	}
@@ -125,6 +127,9 @@ func (s *Snapshot) newChoice(svc *zones.Service, c priorityGroups, f family) cho
 			b.ttl = shortest
 		}
 		ch.options[i] = option{s.Rankings.services[svc.Index].seeds[j], b.weight, c.admits(i, &b), s.recordsOf(svc, j, &b, c.failOpen, f)}
+	}
+	if len(c.members) > 1 {
+		ch.signed = s.signedSets(signedKey{svc, f, shortest, c.failOpen})
 	}
 	if slices.ContainsFunc(ch.options, func(o option) bool { return o.set == nil }) {
 		ch.negative = denial(svc, shortest)
@@ -214,7 +219,7 @@ func makeRecords(svc *zones.Service, m zones.Member, b *memberState, failOpen bo
 	if rrs == nil {
 		return nil
 	}
-	set, err := zones.NewRRset(rrs, owner, "", svc.Zone.Name)
+	set, err := svc.Zone.NewRRset(rrs, owner, svc.TTL)
 	if err != nil {
 		panic(fmt.Sprintf("an endpoint of %s that was checked at load does not pack: %v", svc.Name, err))
 	}

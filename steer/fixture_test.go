@@ -17,6 +17,7 @@ import (
 	"github.com/nearcast/nearcast/healthmesh/view"
 	"github.com/nearcast/nearcast/steer"
 	"github.com/nearcast/nearcast/zones"
+	"github.com/nearcast/nearcast/zones/dnssec"
 )
 
 // world is the embedded database, compiled once for all tests.
@@ -48,6 +49,12 @@ func loadSet(t testing.TB, services ...zones.ServiceConfig) *zones.Set {
 // loadSetAt does the same with other regions than the usual ones.
 func loadSetAt(t testing.TB, sites map[string]zones.RegionConfig, services ...zones.ServiceConfig) *zones.Set {
 	t.Helper()
+	return loadSigned(t, sites, nil, services...)
+}
+
+// loadSigned also signs the zone, unless signer is nil.
+func loadSigned(t testing.TB, sites map[string]zones.RegionConfig, signer *dnssec.Signer, services ...zones.ServiceConfig) *zones.Set {
+	t.Helper()
 	dir := t.TempDir()
 	zone := "$ORIGIN geo.example.com.\n$TTL 300\n@ SOA ns1 hostmaster 1 3600 600 604800 30\n@ NS ns1\nns1 A 192.0.2.1\n"
 	if err := os.WriteFile(filepath.Join(dir, "z"), []byte(zone), 0o600); err != nil {
@@ -63,7 +70,7 @@ func loadSetAt(t testing.TB, sites map[string]zones.RegionConfig, services ...zo
 			}
 		}
 	}
-	set := zones.Load(dir, regions, []zones.ZoneConfig{{Name: "geo.example.com", File: "z", Services: services}},
+	set := zones.Load(dir, regions, []zones.ZoneConfig{{Name: "geo.example.com", File: "z", Services: services, Signer: signer}},
 		func(key string, value any, accepted string) { t.Errorf("%s: %v: %s", key, value, accepted) })
 	if set == nil {
 		t.FailNow()

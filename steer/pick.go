@@ -34,6 +34,7 @@ type Pick struct {
 
 	family family     // the queried family
 	client netip.Addr // the address that decided
+	signed signedSets // see Sign
 }
 
 // A choice is priority groups with the data for a pick.
@@ -42,6 +43,7 @@ type choice struct {
 	options []option // by position in priorityGroups.members
 
 	negative *zones.RRset // see Pick
+	signed   signedSets   // nil unless answers have several regions and signatures
 	period   uint64       // seconds after which a network gets the next member of a group; 0: it keeps its member
 }
 
@@ -67,7 +69,7 @@ type answerTable struct {
 func (s *Snapshot) Pick(svc *zones.Service, qtype uint16, c Client, now time.Time) Pick {
 	asked := familyOf(svc, qtype)
 	ch, bits := s.answers[svc.Index][asked].lookup(c.Addr)
-	p := Pick{Scope: bits, FailOpen: ch.failOpen, Negative: ch.negative, family: asked, client: c.Addr}
+	p := Pick{Scope: bits, FailOpen: ch.failOpen, Negative: ch.negative, family: asked, client: c.Addr, signed: ch.signed}
 	if len(ch.members) == 1 {
 		ch.add(&p, 0)
 		return p

@@ -32,6 +32,7 @@ type ranked struct {
 	network    *geo.Map       // network -> ranking; nil: all networks have the first ranking
 	seeds      []uint64       // see seed; by position in Service.Members
 	private    *privateNetworks
+	together   []memberSet // the sets of several members whose records are signed ahead
 }
 
 // privateNetworks are the private networks that the rules of a service name.
@@ -89,6 +90,7 @@ func Rank(set *zones.Set, table *geo.Table) *Rankings {
 			}
 			r.network, r.rankings = shared[key], shared[key].Rankings
 		}
+		r.together = setsToSign(svc, r.rankings)
 		s.services[i] = r
 	}
 	return s

@@ -22,6 +22,7 @@ type Snapshot struct {
 	answers     [][families]answerTable     // by Service.Index
 	records     [][families][]records       // by Service.Index and position in Service.Members
 	shared      map[recordsKey]*zones.RRset // the records of announced services; only Build uses it
+	signed      map[signedKey]signedSets    // the signatures of answers with several regions; only Build uses it
 	merged      merges                      // the partitions in use, which the next Build may reuse
 	since       stateTimes                  // since the keeper began
 	answerTimes *answerTimes                // times of answers; belongs to the keeper; nil if no keeper made the snapshot

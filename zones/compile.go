@@ -25,6 +25,9 @@ type draft struct {
 	names   map[string][]record
 	zones   map[string]*Zone // all zones of the set by apex, with this one
 	fed     bool             // it has primaries
+	signed  bool             // it came with signatures, and keeps them
+	signs   bool             // the director signs it, or would with the keys
+	hashed  []record         // its NSEC3 records and their signatures. Their names do not exist (RFC 5155, section 7.2.8)
 	problem func(file string, line int, found, accepted string)
 }
 
@@ -45,6 +48,11 @@ func (d *draft) add(records []record) {
 			d.problem(r.file, r.line, last+" is outside the zone", "names in "+d.zone.Name)
 			continue
 		}
+		if coveredType(r.rr) == dns.TypeNSEC3 {
+			r.rr = as(r.rr, textName(key), r.rr.Header().Ttl)
+			d.hashed = append(d.hashed, r)
+			continue
+		}
 		d.names[key] = append(d.names[key], r)
 	}
 }
@@ -56,7 +64,6 @@ func (d *draft) check() {
 		keys = append(keys, key)
 	}
 	slices.Sort(keys)
-	d.checkUnsigned(keys)
 	for _, key := range keys {
 		d.tidy(key)
 		d.checkName(key)
@@ -70,24 +77,11 @@ func (d *draft) check() {
 	}
 }
 
-// checkUnsigned reports a signed zone. Without its signatures, validating resolvers would reject its records as bogus.
-func (d *draft) checkUnsigned(keys []string) {
-	for _, key := range keys {
-		for _, r := range d.names[key] {
-			switch t := r.rr.Header().Rrtype; t {
-			case dns.TypeRRSIG, dns.TypeNSEC, dns.TypeNSEC3, dns.TypeNSEC3PARAM:
-				d.problem(r.file, r.line, fmt.Sprintf("%s at %s: nearcast serves no signatures yet", dns.Type(t), r.rr.Header().Name), "a zone that is not signed")
-				return
-			}
-		}
-	}
-}
-
 // tidy sorts a name's records by type and removes duplicates. It gives all records of a type their lowest TTL (RFC
 // 2181, section 5).
 func (d *draft) tidy(key string) {
 	recs := d.names[key]
-	slices.SortStableFunc(recs, func(a, b record) int { return cmp.Compare(a.rr.Header().Rrtype, b.rr.Header().Rrtype) })
+	slices.SortStableFunc(recs, byType)
 	kept := recs[:0]
 	for set := range sets(recs) {
 		if len(set) > maxMembers {
@@ -106,11 +100,16 @@ func (d *draft) tidy(key string) {
 		}
 		name := textName(key)
 		for i := range kept[start:] {
+			if h := kept[start+i].rr.Header(); h.Rrtype == dns.TypeRRSIG { // each has the TTL of the records that it covers
+				ttl = h.Ttl
+			}
 			kept[start+i].rr = as(kept[start+i].rr, name, ttl)
 		}
 	}
 	d.names[key] = kept
 }
+
+func byType(a, b record) int { return cmp.Compare(a.rr.Header().Rrtype, b.rr.Header().Rrtype) }
 
 // as returns a record with the given name and TTL. If it has others, as returns a changed copy, because other sets may
 // share the record.
@@ -188,9 +187,9 @@ func (d *draft) find(key string, t uint16) []record {
 	return recs[from:to]
 }
 
-// above returns the highest name that hides key from this zone, "" if there is none. A name is hidden by a delegation
-// or by another zone's apex, at the name or above it, and by a DNAME above it.
-func (d *draft) above(key string) (hider string) {
+// hider returns the highest name that hides key from this zone, "" if there is none. A name is hidden by a delegation
+// or by the apex of one of zones, at the name or above it, and by a DNAME above it.
+func (d *draft) hider(key string, zones map[string]*Zone) (hider string) {
 	for at := key; ; at = parent(at) {
 		below := at != key && d.find(at, dns.TypeDNAME) != nil
 		if at == d.apex {
@@ -199,7 +198,7 @@ func (d *draft) above(key string) (hider string) {
 			}
 			return hider
 		}
-		if below || d.zones[at] != nil || d.find(at, dns.TypeNS) != nil {
+		if below || zones[at] != nil || d.find(at, dns.TypeNS) != nil {
 			hider = at
 		}
 	}
@@ -214,7 +213,7 @@ func (d *draft) build(s *Set) {
 			s.node(d.apex, d.zone)
 			return
 		}
-		switch above := d.above(key); {
+		switch above := d.hider(key, d.zones); {
 		case above == "":
 			d.records(s.node(key, d.zone), key, recs)
 		case d.zones[above] != nil && above != d.apex:
@@ -238,12 +237,15 @@ func (d *draft) at(key string, recs []record) Match {
 	} else {
 		d.records(n, key, recs)
 	}
-	return n.match(true)
+	return n.match(0)
 }
 
 // records gives a node the records of its name.
 func (d *draft) records(n *Node, key string, recs []record) {
 	for set := range sets(recs) {
+		if isProof(set[0].rr.Header().Rrtype) {
+			continue // see addSignatures
+		}
 		rrset := d.pack(d.packer(n.Name, ""), set)
 		if rrset == nil {
 			continue
@@ -270,10 +272,16 @@ func (d *draft) cut(key, name string) *Cut {
 	if ds := d.find(key, dns.TypeDS); ds != nil {
 		c.DS = d.pack(d.packer("", name), ds)
 	}
+	d.addresses(c, key, k, false)
+	return c
+}
+
+// addresses adds the addresses of the name servers to a delegation. k has packed its NS.
+func (d *draft) addresses(c *Cut, key string, k *Packer, signatures bool) {
 	var glue []record
 	var beside [][]record
 	room := maxExtra
-	for _, r := range ns {
+	for _, r := range d.find(key, dns.TypeNS) {
 		host, err := wireName(r.rr.(*dns.NS).Ns)
 		if err != nil || !isWithin(host, d.apex) {
 			continue // Pack accepted the name before, so there is no error
@@ -284,6 +292,9 @@ func (d *draft) cut(key, name string) *Cut {
 				glue = append(glue, addresses...)
 			} else if addresses != nil && len(addresses)*dns.Len(addresses[0].rr) <= room {
 				room -= len(addresses) * dns.Len(addresses[0].rr)
+				if signatures && d.hider(host, nil) == "" {
+					addresses = d.withSignatures(host, addresses)
+				}
 				beside = append(beside, addresses)
 			}
 		}
@@ -296,7 +307,6 @@ func (d *draft) cut(key, name string) *Cut {
 			c.Beside = append(c.Beside, set)
 		}
 	}
-	return c
 }
 
 // packer returns a packer for owner and cut, as described at Pack.
@@ -310,16 +320,20 @@ func (d *draft) packer(owner, cut string) *Packer {
 
 // pack makes an RRset, nil if the records do not fit a message.
 func (d *draft) pack(k *Packer, recs []record) *RRset {
-	rrs := make([]dns.RR, len(recs))
-	for i, r := range recs {
-		rrs[i] = r.rr
-	}
-	set, err := k.RRset(rrs)
+	set, err := k.RRset(rrsOf(recs))
 	if err != nil {
 		d.problem(recs[0].file, recs[0].line, err.Error(), "records that fit a message")
 		return nil
 	}
 	return set
+}
+
+func rrsOf(recs []record) []dns.RR {
+	rrs := make([]dns.RR, len(recs))
+	for i, r := range recs {
+		rrs[i] = r.rr
+	}
+	return rrs
 }
 
 // node returns the node of a name, which the caller may change. It also creates the missing names above it (RFC 4592, section 2.2.2).

@@ -1,6 +1,10 @@
 package zones
 
-import "time"
+import (
+	"time"
+
+	"github.com/nearcast/nearcast/zones/dnssec"
+)
 
 // Reporter takes one problem of a configuration: its key path ("zones[0].services[1].ttl"), the value found there, and
 // the accepted values. Checking goes on after a report, so that an operator sees all problems at once.
@@ -53,6 +57,12 @@ type ZoneConfig struct {
 	// The zone file (RFC 1035) with the SOA, the NS, and all other records that are the same for all clients. $INCLUDE can
 	// only read files in the same folder. If the zone has primaries, the director writes its copy here.
 	File string `mapstructure:"file"`
+	// Lets the directors sign the zone (DNSSEC). docs/DNSSEC.md explains it. Optional: without it, a zone has only the signatures that its file or its primaries have.
+	DNSSEC DNSSECConfig `mapstructure:"dnssec"`
+	// Signer has the keys that DNSSEC names. If it is nil, Load only checks that the zone can be signed. Not a key of its own.
+	Signer *dnssec.Signer `mapstructure:"-"`
+	// Now is the time at which the signatures in the file must be valid. If it is zero, Load does not verify them. Not a key of its own.
+	Now time.Time `mapstructure:"-"`
 	// Fed: the zone has primaries, so its file may be missing or expired. Not a key of its own.
 	Fed bool `mapstructure:"-"`
 	// Content is the content of File, if it has been read already. If it is nil, Load reads the file. Not a key of its
@@ -64,6 +74,12 @@ type ZoneConfig struct {
 	Services []ServiceConfig `mapstructure:"-"`
 	// Announced are the parts of the zone in which agents may announce names. Optional.
 	Announced []AnnouncedConfig `mapstructure:"-"`
+}
+
+// DNSSECConfig says how the directors sign a zone.
+type DNSSECConfig struct {
+	// The folder with the keys of the zone. "nearcast keygen dnssec ZONE --out FOLDER" makes the first key. All directors need the same files, and agents need none. Several zones can share a folder.
+	Keys string `mapstructure:"keys"`
 }
 
 // ServiceConfig is one steered name in the configuration file.

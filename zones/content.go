@@ -9,6 +9,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 )
 
@@ -24,6 +25,7 @@ type Content struct {
 	damaged  bool            // the copy does not match its seal
 	private  map[string]bool // files whose text errors must not quote
 	sum      []byte          // SHA-256 of all files; nil for a transferred text
+	verified *atomic.Bool    // its signatures were found valid: see checkSigned
 }
 
 // A flaw is one problem in a zone file.
@@ -72,6 +74,7 @@ func (c *Content) read(origin string, read func(*zoneReader)) {
 		c.problems = append(c.problems, flaw{file, line, found, accepted})
 	}
 	read(r)
+	c.verified = new(atomic.Bool)
 	c.records, c.files, c.stamps, c.damaged, c.private = slices.Clip(r.records), r.files, r.stamps, r.damaged, r.private
 	if r.sum != nil {
 		c.sum = r.sum.Sum(nil)

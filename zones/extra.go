@@ -19,15 +19,18 @@ func (d *draft) extras(s *Set) {
 		for _, set := range n.Sets {
 			switch set.Type {
 			case dns.TypeNS, dns.TypeMX, dns.TypeSRV, dns.TypeSVCB, dns.TypeHTTPS:
-				d.extra(s, n, set)
+				d.extra(s, n, set, false)
+				if set.Signed != nil && !isWildcard(key) {
+					d.extra(s, n, set.Signed, true)
+				}
 			}
 		}
 	}
 }
 
 // extra adds the addresses of the names in a node's RRset, each name once. If a wildcard matches a name, the records
-// get that name. Steered addresses are left out, because they depend on the client.
-func (d *draft) extra(s *Set, n *Node, set *RRset) {
+// get that name. Steered addresses are left out, because they depend on the client. With signatures, addresses from wildcards are left out, too, because they would need proofs.
+func (d *draft) extra(s *Set, n *Node, set *RRset, signatures bool) {
 	k := d.packer(n.Name, "")
 	seen, size := map[string]bool{}, 0
 	for _, rr := range set.RRs {
@@ -42,11 +45,11 @@ func (d *draft) extra(s *Set, n *Node, set *RRset) {
 		}
 		seen[host] = true
 		m := s.Find([]byte(host))
-		if m.Zone != d.zone || m.Kind != Exact && m.Kind != Wildcard {
+		if m.Zone != d.zone || m.Kind != Exact && (m.Kind != Wildcard || signatures) {
 			continue
 		}
 		for _, t := range types {
-			found := m.Node.RRset(t)
+			found := m.Node.RRset(t).For(signatures)
 			if found == nil || found == set || found.Hints != nil || size+len(found.Packed.Wire) > maxExtra {
 				continue
 			}

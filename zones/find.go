@@ -26,7 +26,7 @@ func (s *Set) Find(name []byte) Match {
 	}
 	for {
 		if n := s.names[string(name[at:])]; n != nil {
-			return n.match(at == 0)
+			return n.match(at)
 		}
 		if name[at] == 0 {
 			return Match{}
@@ -35,30 +35,31 @@ func (s *Set) Find(name []byte) Match {
 	}
 }
 
-// match returns the result for a name. n is the node with the longest suffix of that name, and exact tells if it is the
-// name itself.
-func (n *Node) match(exact bool) Match {
+// match returns the result for a name. n is the node with the longest suffix of that name, and at is the offset of this
+// suffix.
+func (n *Node) match(at int) Match {
 	switch {
 	case n.Zone.Absent != "":
 		return Match{Kind: Unserved, Zone: n.Zone}
 	case n.Cut != nil:
-		return Match{Referral, n.Zone, n}
-	case exact:
-		return Match{Exact, n.Zone, n}
+		return Match{Kind: Referral, Zone: n.Zone, Node: n}
+	case at == 0:
+		return Match{Kind: Exact, Zone: n.Zone, Node: n}
 	case n.DNAME != nil:
-		return Match{Renamed, n.Zone, n}
+		return Match{Kind: Renamed, Zone: n.Zone, Node: n}
 	case n.star != nil:
-		return Match{Wildcard, n.Zone, n.star}
+		return Match{Kind: Wildcard, Zone: n.Zone, Node: n.star, Encloser: at}
 	}
-	return Match{Kind: Missing, Zone: n.Zone}
+	return Match{Kind: Missing, Zone: n.Zone, Encloser: at}
 }
 
 // undelegated returns what the parent zone answers for an apex where it has no records, as for any other missing name.
 func (s *Set) undelegated(apex string) Match {
-	m := s.Find([]byte(parent(apex)))
+	m, label := s.Find([]byte(parent(apex))), len(apex)-len(parent(apex))
 	if m.Kind == Exact {
-		return m.Node.match(false)
+		return m.Node.match(label)
 	}
+	m.Encloser += label
 	return m
 }
 

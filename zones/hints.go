@@ -14,7 +14,12 @@ const acceptedHints = "ipv4hint and ipv6hint with addresses, or 0.0.0.0 and :: a
 // hints fills in the address hints of SVCB and HTTPS records that ask for them with 0.0.0.0 or :: (RFC 9460, section
 // 7.3). If the target's addresses are in a zone file, they are copied at once. If the target is a service, the RRset
 // refers to that service, and each client gets the addresses of its region as hints.
+//
+// In a zone that the director signs, hints from a service are left out: each combination of addresses would need a signature.
 func (l *loader) hints(d *draft) {
+	if d.signed {
+		return // a changed record would not match its signature
+	}
 	for _, key := range slices.Sorted(maps.Keys(d.names)) {
 		n := l.set.names[key]
 		if n == nil || n.Zone != d.zone || n.Cut != nil {
@@ -75,7 +80,7 @@ func (l *loader) hint(d *draft, r record, n *Node) (svc *Service, with dns.RR) {
 	case none && !d.fed && !(m.Zone != nil && l.drafts[m.Zone.Index].fed): // a fed zone may lack them: only its primaries can fix that
 		d.problem(r.file, r.line, "hints of "+target+", which has no addresses here", acceptedHints)
 		return nil, nil
-	case !none && at.Service != nil:
+	case !none && at.Service != nil && !d.signs:
 		return at.Service, nil
 	}
 	with = dns.Copy(r.rr)

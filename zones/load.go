@@ -37,13 +37,18 @@ func Load(dir string, regions []RegionConfig, zones []ZoneConfig, report Reporte
 	for i, d := range l.drafts {
 		l.services(i, d, zones[i].Services)
 		l.subtrees(i, d, zones[i].Announced)
+		l.checkSignable(i, d, &zones[i])
 	}
 	l.checkWaits()
 	for d := range l.whole {
 		l.nameServers(d)
 		l.hints(d)
-		d.extras(l.set)
 		d.zone.Records = l.records(d)
+		if d.zone.Signer.Signs() && l.problems == 0 {
+			d.sign(l.set)
+		}
+		d.addSignatures(l.set)
+		d.extras(l.set)
 	}
 	if l.problems > 0 {
 		return nil
@@ -89,10 +94,10 @@ func (l *loader) zone(i int, c *ZoneConfig) {
 		l.report(key+".name", c.Name, "each zone once")
 		return
 	}
-	z := &Zone{Index: i, Name: textName(wire), Wire: []byte(wire), Catalog: c.Catalog}
+	z := &Zone{Index: i, Name: textName(wire), Wire: []byte(wire), Catalog: c.Catalog, Signer: c.Signer}
 	z.empty = &Node{Zone: z}
 	l.zones[wire] = z
-	d := &draft{zone: z, apex: wire, names: map[string][]record{}, zones: l.zones, fed: c.Fed}
+	d := &draft{zone: z, apex: wire, names: map[string][]record{}, zones: l.zones, fed: c.Fed, signs: c.DNSSEC.Keys != "" && (c.Signer == nil || c.Signer.Signs())}
 	d.problem = func(file string, line int, found, accepted string) {
 		if c.Fed { // the director itself fixes its copy
 			z.Absent = cmp.Or(z.Absent, fmt.Sprintf("the copy cannot be used: line %d: %s", line, found))
@@ -116,6 +121,9 @@ func (l *loader) zone(i int, c *ZoneConfig) {
 	}
 	if z.Absent == "" {
 		l.content(d, content)
+	}
+	if d.signed && z.Absent == "" && !l.broken[i] {
+		d.checkSigned(c, content)
 	}
 	if c.Fed && z.Absent == "" {
 		soa := d.find(wire, dns.TypeSOA)[0].rr.(*dns.SOA)
@@ -142,7 +150,7 @@ func (l *loader) content(d *draft, c *Content) {
 			told(file, line, found, accepted)
 		}
 	}
-	d.add(c.records)
+	d.add(d.forSigning(c.records))
 	if l.broken[d.zone.Index] {
 		return // records that seem to be missing may be in the part that could not be read
 	}

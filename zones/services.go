@@ -95,6 +95,9 @@ func (l *loader) services(zone int, d *draft, configs []ServiceConfig) {
 		if d == nil {
 			continue
 		}
+		if d.signs {
+			l.checkFamilies(key, s)
+		}
 		wire, ok := l.serviceName(key+".name", c.Name, d.zone)
 		switch {
 		case !ok:

@@ -26,6 +26,7 @@ func (l *loader) records(d *draft) []dns.RR {
 			}
 		}
 	}
+	all = append(all, rrsOf(d.hashed)...)
 	static := len(all)
 	for _, svc := range l.set.Services {
 		if svc.Zone == d.zone {
@@ -78,6 +79,14 @@ func (s *RRset) unsteered(rr dns.RR) dns.RR {
 
 // Serial is the zone's version.
 func (z *Zone) Serial() uint32 { return z.SOA.RRs[0].(*dns.SOA).Serial }
+
+// SourceSerial is the serial in the zone file, or at the primaries. If the director has keys for the zone, it serves a higher one.
+func (z *Zone) SourceSerial() uint32 {
+	if z.Signer != nil {
+		return z.Serial() - z.Signer.Version()
+	}
+	return z.Serial()
+}
 
 // Diff returns the records that were removed and added between two versions of a zone, without their SOAs.
 func Diff(before, after *Zone) (removed, added []dns.RR) {

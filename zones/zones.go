@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/miekg/dns"
+
+	"github.com/nearcast/nearcast/zones/dnssec"
 )
 
 // A Set is everything that a director serves: zones, services, and the regions that the services name. It is immutable
@@ -44,11 +46,15 @@ type Zone struct {
 	Absent   string   // why a fed zone has no records, "" if it has them; if set, the fields below are not set
 	SOA      *RRset   // as in the file
 	Records  []dns.RR // everything that a transfer carries, the SOA first; for services the records of Unsteered
-	Steered  int      // how many records at the end of Records are for services
+	Steered  int      // how many records at the end of Records are for services, or are signatures and proofs that the director made
 	Negative *RRset   // the SOA with the negative TTL (RFC 2308, section 5)
 	Above    Match    // the result of this apex in the parent zone, normally a delegation; no Zone if the set has no parent zone
 	expiry   expiry   // of a fed zone; see Left
 	empty    *Node    // stands for all names without records that have no "*" below them: a record can add a hundred of them
+
+	Signer  *dnssec.Signer // nil unless the director has keys for the zone
+	Expires time.Time      // when the first signature ends; zero if the zone has none
+	chain   *chain         // nil if the zone has no signatures
 }
 
 // Policy is how a service chooses its regions. steer/policy.go says what each one does.
@@ -150,7 +156,7 @@ type Node struct {
 	Name    string // absolute, lower case; "" for Zone.empty
 	Zone    *Zone
 	Service *Service // nil if not steered
-	Sets    []*RRset // by ascending type; without the types that Service answers; empty at a cut
+	Sets    []*RRset // by ascending type, but NSEC and RRSIG last; without the types that Service answers; empty at a cut
 	Cut     *Cut     // the delegation at this name, or nil; a cut has no nodes below it
 	DNAME   *RRset   // the DNAME in Sets, or nil; the zone has no nodes below it (RFC 6672, section 2.4)
 	star    *Node    // the child "*", nil if none
@@ -163,6 +169,7 @@ type Cut struct {
 	DS     *RRset   // nil if none
 	Glue   *RRset   // addresses of servers at or below the cut, all names and types mixed, packed to follow NS; mandatory (RFC 9471); nil if none
 	Beside []*RRset // addresses of the other servers, if the zone has them, packed to follow Glue; a referral may carry them
+	Signed *Cut     // the referral with signatures, nil in an unsigned zone. Its NS also has the DS, or the proof that it is missing
 }
 
 // An RRset is the records of one name and type, parsed and packed.
@@ -173,6 +180,15 @@ type RRset struct {
 	Packed Packed     // to be copied behind a question for this name
 	Hints  []*Service // by position in RRs: the service with the addresses for the record's hints; nil if no record needs one
 	Extra  []*RRset   // addresses in the zone for the names in RRs, packed to follow Packed; sent as far as they fit
+	Signed *RRset     // the same records, followed by their signatures; nil if they have none
+}
+
+// For returns the records for a client, with their signatures if it asks for them (DO). s can be nil.
+func (s *RRset) For(signatures bool) *RRset {
+	if signatures && s != nil && s.Signed != nil {
+		return s.Signed
+	}
+	return s
 }
 
 // Kind says how a name was found.
@@ -193,4 +209,6 @@ type Match struct {
 	Kind Kind
 	Zone *Zone // nil for NotAuth
 	Node *Node // nil for NotAuth, Missing and Unserved; for Referral the node of the cut, for Renamed the node of the DNAME
+	// Encloser is the offset in the name of its longest suffix that exists (RFC 4592, section 3.3.1). Only for Wildcard and Missing.
+	Encloser int
 }
