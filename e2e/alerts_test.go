@@ -175,6 +175,8 @@ func TestAlerts(t *testing.T) {
 		{"the load of a region cannot be read", map[string]string{`nearcast_region_load_stale{region="eu"}`: "1"}, "NearcastLoadUnknown", "region=eu", "The agents of eu cannot read its load"},
 		{"a region fails, with its load source", both(inState("eu", "down", "www.", "api."), map[string]string{`nearcast_region_load_stale{region="eu"}`: "1"}),
 			"NearcastRegionOut", "region=eu", "eu fails for all of its services"},
+		{"nobody signs a zone again", map[string]string{`ns1 nearcast_zone_signatures_expire_seconds{zone="geo."}`: "7200", `ns1 nearcast_zone_signatures_expire_seconds{zone="good."}`: "604800"},
+			"NearcastSignaturesExpire", "zone=geo.", "The signatures of the zone geo. end in 2h 0m 0s"},
 		{"no primary confirms a zone", map[string]string{`ns1 nearcast_zone_expires_seconds{zone="geo."}`: "7200"}, "NearcastZoneExpires", "zone=geo.",
 			"No primary confirms the zone geo., and its copy expires in 2h 0m 0s"},
 		{"a director does not get new versions of a zone", map[string]string{`ns1 nearcast_zone_serial{zone="geo."}`: "8"}, "NearcastZoneOld", "instance=ns2 zone=geo.", "ns2 has an old version of the zone geo."},

@@ -59,7 +59,7 @@ var delegationCases = []delegationCase{
 	{name: "UDP blocked", drop: "ip daddr 192.0.2.1 udp dport 53", verdict: "1 fault",
 		findings: []string{`fault: ns1.geo.example.com \(192.0.2.1\) does not answer over UDP \(timeout\), .* Open port 53`}},
 	{name: "forgotten DS", parent: delegated + "geo DS 4711 13 2 " + strings.Repeat("ab", 32) + "\n", verdict: "1 fault",
-		findings: []string{`fault: The parent zone has a DS record \(key tag 4711\), .* Remove the DS record`}},
+		findings: []string{`fault: The parent zone has a DS record \(key tag 4711\), .* Remove the DS record,`}},
 	{name: "other NS", parent: "geo NS ns1.geo\ngeo NS old.example.net.\n" + firstGlue, verdict: "2 faults",
 		findings: []string{`fault: .* has an NS record for old.example.net, .* Remove it`, `fault: .* has no NS record for ns2.geo.example.com, .* Add it`}},
 	{name: "old serial", child: strings.Replace(childZone, " 1 ", " 2 ", 1), child2: childZone, verdict: "1 fault",

@@ -68,6 +68,13 @@ func (l *loaded) summary(w io.Writer, path string) {
 		fmt.Fprintf(w, "warning: %s\n", warning)
 	}
 	fmt.Fprintf(w, "%s: good: %s\n", path, l.size())
+	for _, z := range l.Set.Zones {
+		if z.Signer != nil {
+			fmt.Fprintf(w, "dnssec: %s: %s\n", strings.TrimSuffix(z.Name, "."), describeKeys(z.Signer.Keys, time.Now()))
+		} else if z.IsSigned() && l.serves {
+			fmt.Fprintf(w, "dnssec: %s: its signatures are valid until %s UTC\n", strings.TrimSuffix(z.Name, "."), z.Expires.UTC().Format(time.DateTime))
+		}
+	}
 	for _, t := range l.Set.Subtrees {
 		fmt.Fprintf(w, "announced: %d regions may announce %s and the names below it\n", len(t.Template.Members), strings.TrimSuffix(t.Under, "."))
 	}

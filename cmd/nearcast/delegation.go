@@ -45,19 +45,9 @@ func (d *delegationCheck) refuseFlags(cmd *cobra.Command) error {
 
 // run checks the zones of a configuration file. Its error names the zones that are not good.
 func (d *delegationCheck) run(ctx context.Context, w io.Writer, path string) error {
-	if d.port == 0 {
-		return errors.New("--port: 0; accepted: 1 to 65535")
-	}
-	l, _, err := loadZones(path)
+	_, checker, err := d.checker(w, path)
 	if err != nil {
 		return err
-	}
-	checker := &delegation.Checker{Port: d.port, Timeout: delegation.DefaultTimeout}
-	if checker.Resolvers, err = d.resolvers(); err != nil {
-		return err
-	}
-	if checker.Zones, err = l.delegatedZones(w); err != nil {
-		return fmt.Errorf("%s: %w", path, err)
 	}
 	chosen, err := d.choose(checker.Zones, path)
 	if err != nil {
@@ -74,9 +64,28 @@ func (d *delegationCheck) run(ctx context.Context, w io.Writer, path string) err
 		}
 	}
 	if bad != nil {
-		return fmt.Errorf("no good delegation was found for %s", strings.Join(bad, ", "))
+		return fmt.Errorf("see above for what is left to do in %s", strings.Join(bad, ", "))
 	}
 	return nil
+}
+
+// checker returns the zones of a configuration file, and a checker for them.
+func (d *delegationCheck) checker(w io.Writer, path string) (*loaded, *delegation.Checker, error) {
+	if d.port == 0 {
+		return nil, nil, errors.New("--port: 0; accepted: 1 to 65535")
+	}
+	l, _, err := loadZones(path)
+	if err != nil {
+		return nil, nil, err
+	}
+	checker := &delegation.Checker{Port: d.port, Timeout: delegation.DefaultTimeout}
+	if checker.Resolvers, err = d.resolvers(); err != nil {
+		return nil, nil, err
+	}
+	if checker.Zones, err = l.delegatedZones(w); err != nil {
+		return nil, nil, fmt.Errorf("%s: %w", path, err)
+	}
+	return l, checker, nil
 }
 
 // choose returns the zones that --zone names, or all.
@@ -131,7 +140,7 @@ func (l *loaded) delegatedZones(w io.Writer) (all []delegation.Zone, err error) 
 		if z.Catalog || z.Name == "." {
 			continue
 		}
-		zone := delegation.Zone{Name: z.Name, Records: z.Records}
+		zone := delegation.Zone{Name: z.Name, Records: z.Records, Signs: l.zoneConfigs[z.Index].DNSSEC.Keys != ""}
 		for _, p := range l.Zones[l.positions[z.Name]].Primaries {
 			primary, err := parseServer(p.Address)
 			if err != nil {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"github.com/nearcast/nearcast/healthmesh/view"
+	"github.com/nearcast/nearcast/zones/dnssec"
 )
 
 // digest identifies what decides the answers and the health of regions. An agent has no zones and no geography.
@@ -21,6 +22,9 @@ func (l *loaded) digest() (d view.Digest) {
 			services = append(services, z.Name, l.Zones[i].Announced)
 		}
 		zones = append(zones, z.Name, z.Fed, z.Catalog, l.Zones[i].Challenges)
+		if z.Signer != nil {
+			zones = append(zones, dnssec.Describe(z.Signer.Keys))
+		}
 		if !z.Fed && z.Content != nil {
 			zones = append(zones, z.Content.Sum())
 		}

@@ -53,6 +53,7 @@ type director struct {
 	base            *steer.Rankings               // of loaded, without announced names; the same owner
 	announced       *announced                    // in use; the same owner
 	listLogs        *loglimit.Group               // about announced names, by region; the same owner
+	signingFails    bool                          // owned by reloadLoop: the last signAgain failed
 	geoUnsaved      bool                          // owned by reloadLoop: the last saveGeo failed
 	started         *loaded                       // the settings that need a restart, as they were at the start
 	tokens          atomic.Pointer[[]admin.Token] // for the API; after a refused reload, they can be newer than the configuration
@@ -155,7 +156,9 @@ func (d *director) run(ctx context.Context, ready func()) (err error) {
 	group.Go(func() error { return d.reloadLoop(ctx) })
 	d.log.Info("ready", "dns", d.dns.Addrs(), "admin", d.admin.Addr(), "snapshot", d.keeper.Snapshot().Generation)
 	ready()
-	err = errors.Join(group.Wait(), d.leave())
+	err = group.Wait()
+	d.challenges.End()
+	err = errors.Join(err, d.leave())
 	stop()
 	return errors.Join(err, dns.Wait())
 }

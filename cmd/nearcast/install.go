@@ -130,7 +130,7 @@ func (l *loaded) try(zone, text string) (*zones.Content, error) {
 		return nil, errNotFed
 	}
 	c := l.zoneConfigs[i]
-	c.Content = zones.ParseContent(text, zone)
+	c.Content, c.Now = zones.ParseContent(text, zone), time.Now()
 	var problems collected
 	set := zones.Load(l.dir, l.regionConfigs, []zones.ZoneConfig{c}, problems.report)
 	if err := problems.err(); err != nil {

@@ -30,6 +30,7 @@ reads this setting from the file nearcast.yaml in the folder of the new key.`,
 		newKeygenOf("mesh", "Make a gossip key. All nodes need the same file", healthmesh.GenerateKey),
 		newKeygenNode("agent", "agent_keys of its region"),
 		newKeygenNode("director", "mesh.directors"),
+		newKeygenDNSSEC(),
 		newKeygenOf("tsig", "Make a secret that signs messages between two servers (TSIG)", dnsserver.GenerateTSIGKey),
 		newKeygenOf("cookies", "Make a secret for DNS cookies. All directors need the same file", dnsserver.GenerateCookieKey),
 	)
@@ -100,6 +101,11 @@ func writeKey(path, key string) (made bool, err error) {
 	if err != nil {
 		return false, fmt.Errorf("no key was made, because its owner is not known: %w", err)
 	}
+	return writeSecret(path, key, uid, gid)
+}
+
+// writeSecret is writeKey for a known owner.
+func writeSecret(path, key string, uid, gid int) (made bool, err error) {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if errors.Is(err, os.ErrExist) {
 		return false, nil

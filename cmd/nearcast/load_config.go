@@ -61,6 +61,7 @@ type loaded struct {
 	plan            *view.Plan          // for the whole file
 	self            *wire.Identity
 
+	serves        bool        // it is for a director, which signs zones and verifies their signatures
 	dir           string      // paths are relative to this absolute folder
 	stored        store.Files // the version of the store from which it was made; nil for local files
 	regionConfigs []zones.RegionConfig
@@ -122,6 +123,9 @@ func (s source) load(prev *loaded) (*loaded, error) {
 	c.validateCatalogs(d.report)
 	l.zoneConfigs = l.zones(c, d)
 	l.Config, l.own = *c, len(c.Zones)
+	if l.serves = s.agent == ""; l.serves {
+		l.loadZoneKeys(prev, d.report)
+	}
 	l.assemble(l.contentsOf(prev), prev, d.report)
 	for _, z := range l.zoneConfigs {
 		if !z.Fed && z.Content != nil && stored == nil { // the director itself writes copies
@@ -161,6 +165,7 @@ func (s source) load(prev *loaded) (*loaded, error) {
 	l.warnOfPlaces(d)
 	l.warnOfTargets(d)
 	l.warnOfServices(d)
+	l.warnOfSigning(d)
 	l.warnings = d.warnings
 	return l, nil
 }

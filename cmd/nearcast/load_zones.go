@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"time"
 
 	"github.com/miekg/dns"
 
@@ -34,6 +35,9 @@ func (l *loaded) assemble(content func(z zones.ZoneConfig, path string) *zones.C
 		return inUse[file] || err == nil
 	})
 	fill(l.zoneConfigs[l.own:])
+	if l.serves {
+		l.setTime(time.Now())
+	}
 	l.positions = map[string]int{}
 	for i, z := range l.zoneConfigs {
 		l.positions[dns.CanonicalName(z.Name)] = i

@@ -39,7 +39,7 @@ regions, and report to the directors.`,
 		return err
 	})
 	root.AddCommand(newDemo(), newServe(), newAgent(), newCheck(), newSimulate(), newProve(), newTest(), newExplain(), newStatus(), newDrain(), newUndrain(), newPin(), newShed(), newReturn(),
-		newFreeze(), newUnfreeze(), newReload(), newAccept(), newKeygen(), newKeyring(), newImport(), newGeo(), newVersion(), newMan())
+		newFreeze(), newUnfreeze(), newReload(), newAccept(), newKeygen(), newKeys(), newKeyring(), newImport(), newGeo(), newVersion(), newMan())
 	root.InitDefaultCompletionCmd()
 	for _, c := range root.Commands() {
 		if c.Name() == "completion" {

@@ -29,6 +29,8 @@ func (d *director) reloadLoop(ctx context.Context) error {
 	d.saveGeo()
 	pacer := newListPacer()
 	defer pacer.due.Stop()
+	clock := time.NewTicker(signingPoll)
+	defer clock.Stop()
 	for {
 		var err error
 		select {
@@ -37,6 +39,9 @@ func (d *director) reloadLoop(ctx context.Context) error {
 			continue
 		case <-pacer.due.C:
 			pacer.handle(func() { _ = d.serve(ctx, d.loaded, d.base) }) // it fails only if ctx ends
+			continue
+		case <-clock.C:
+			d.signAgain(ctx)
 			continue
 		case <-ctx.Done():
 			return nil
@@ -73,7 +78,12 @@ func (d *director) reload(ctx context.Context, by admin.Caller, acceptGeo bool) 
 	next, err := d.source.load(&prev)
 	if err == nil {
 		if err = d.loaded.newFolders(next); err != nil {
-			why, err = "restart this director, so that it uses the new configuration: ", refusal{err, readSince(began, d.loaded.withTokens(next.files)...)}
+			why = "restart this director, so that it uses the new configuration: "
+		} else {
+			err = d.loaded.breaksTrust(next)
+		}
+		if err != nil {
+			err = refusal{err, readSince(began, d.loaded.withTokens(next.files)...)}
 		}
 	}
 	if err != nil {
@@ -178,6 +188,7 @@ func (d *director) afterChange(prev *loaded) {
 			d.log.Warn("copies of members that are gone are still there", "error", err)
 		}
 	}
+	d.loaded.logKeys(prev, d.log)
 	was := map[string]string{}
 	var leftOut []string
 	if prev != nil {

@@ -11,11 +11,13 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/miekg/dns"
 	"golang.org/x/sys/unix"
 
 	"github.com/nearcast/nearcast/internal/file"
 	"github.com/nearcast/nearcast/internal/store"
 	"github.com/nearcast/nearcast/zones"
+	"github.com/nearcast/nearcast/zones/dnssec"
 )
 
 // start confines the process, and then loads the configuration with the remaining rights. So a start reports the same
@@ -197,6 +199,14 @@ func (c *Config) secrets(dir string) (all []secret) {
 	add("dns.tls.key", c.DNS.TLS.Key)
 	for i, k := range c.DNS.Keys {
 		add(keyOf("dns.keys", i)+".secret_file", k.SecretFile)
+	}
+	folders := keyFolders{}
+	for i, z := range c.Zones {
+		if z.DNSSEC.Keys != "" {
+			for _, path := range folders.open(dir, z.DNSSEC.Keys).Files(dns.CanonicalName(z.Name), dnssec.PrivateEnd) {
+				add(keyOf("zones", i)+".dnssec.keys", path)
+			}
+		}
 	}
 	return all
 }

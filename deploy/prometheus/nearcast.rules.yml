@@ -100,6 +100,15 @@ groups:
           description: "Users notice nothing yet, but get errors when the copy has expired. See if the primary server of the zone runs."
           runbook_url: https://github.com/nearcast/nearcast/blob/main/docs/OPERATING.md#nearcastzoneexpires
 
+      - alert: NearcastSignaturesExpire
+        expr: min by (job, zone) (nearcast_zone_signatures_expire_seconds) < 3 * 86400
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "The signatures of the zone {{ $labels.zone }} end in {{ $value | humanizeDuration }}"
+          description: "Users notice nothing yet, but many get errors when the signatures have ended. See if the program that signs the zone runs."
+          runbook_url: https://github.com/nearcast/nearcast/blob/main/docs/OPERATING.md#nearcastsignaturesexpire
+
       - alert: NearcastRegionOverloaded
         expr: |
           max by (job, region) (nearcast_region_load)

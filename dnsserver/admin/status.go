@@ -89,6 +89,9 @@ func makeStatus(node string, s *steer.Snapshot, v *view.View, transferred []dnss
 	if text := unserved(s.Set, transferred); text != "" {
 		st.Warnings = append(st.Warnings, text)
 	}
+	if text := expiring(s.Set, now); text != "" {
+		st.Warnings = append(st.Warnings, text)
+	}
 	if v.Isolated {
 		st.Warnings = append(st.Warnings, "this director gets no reports, so its answers do not follow failures. Read its log. Check that agents run, that no firewall blocks them, and that it has the same gossip key and mesh.label")
 	}
@@ -267,6 +270,23 @@ func unconfirmed(transferred []dnsserver.TransferredZone, now time.Time) string 
 		text += fmt.Sprintf(". %d more zones have the same problem, and expire later", others)
 	}
 	return text + "; see if the primaries run and allow transfers to this director, and if the transfer key is right"
+}
+
+// signaturesLeft is the time before the end of a zone's signatures from which operators get a warning. Usual signers renew them earlier, and it lasts over a weekend.
+const signaturesLeft = 3 * 24 * time.Hour
+
+// expiring returns a warning if the signatures of some zones end soon. Otherwise it returns "".
+func expiring(set *zones.Set, now time.Time) string {
+	var names []string
+	for _, z := range set.Zones {
+		if z.IsSigned() && z.Expires.Sub(now) < signaturesLeft {
+			names = append(names, z.Name+" at "+z.Expires.UTC().Format(time.DateTime)+" UTC")
+		}
+	}
+	if names == nil {
+		return ""
+	}
+	return "the signatures of these zones end: " + SomeNames(names) + "; after that, validating resolvers reject their answers. Sign the zone files again, or see why the primaries do not"
 }
 
 // unserved returns a warning if this director has no valid copy of some zones. Otherwise it returns "".

@@ -15,6 +15,7 @@ type childServer struct {
 	lame string   // why it has no authority; "" if it has, or if there is no reply
 	soa  *dns.SOA // nil without an authoritative reply
 	ns   []string // nil if unknown
+	keys *keySet  // nil if unknown
 }
 
 // findReference sets the records that everything else must match. They come from the zone file. If the zone has primaries, they come from the
@@ -96,6 +97,9 @@ func (k *check) findChildren(ctx context.Context) (servers []*childServer) {
 			servers = append(servers, &childServer{server: server{name: name, addr: addr}, ours: ours})
 		}
 	}
+	for _, addr := range k.zone.Also {
+		servers = append(servers, &childServer{server: server{name: "--also", addr: addr}, ours: true})
+	}
 	return servers
 }
 
@@ -119,6 +123,7 @@ func (k *check) askChild(ctx context.Context) {
 			if r, err := k.ask(ctx, transport, netip.AddrPortFrom(s.addr, k.Port), query(k.Zone, dns.TypeNS)); err == nil {
 				s.ns = read(r.Answer, k.Zone, k.Zone).ns
 			}
+			s.keys = k.askKeys(ctx, transport, s.addr)
 		}
 		return s
 	})

@@ -34,6 +34,8 @@ type Zone struct {
 	Name      string           // absolute, lower case
 	Records   []dns.RR         // nil if the zone has primaries, and no copy exists yet
 	Primaries []netip.AddrPort // if set, Records is only a copy, and can be old
+	Signs     bool             // the directors sign it, so they serve a higher serial than Records has
+	Also      []netip.Addr     // more addresses of directors, which no NS record leads to
 }
 
 // A Checker checks delegations.
@@ -51,6 +53,7 @@ func (c *Checker) Check(ctx context.Context, zones []Zone) []*Report {
 		k.askParent(ctx)
 		k.findReference(ctx)
 		k.askChild(ctx)
+		k.World = k.world()
 		k.judge()
 		return k.Report
 	})

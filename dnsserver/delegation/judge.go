@@ -14,6 +14,7 @@ func (k *check) judge() {
 	k.judgeNames()
 	k.judgeParents()
 	k.judgeChildren()
+	k.judgeKeys()
 }
 
 // judgeNames checks that each name server of the zone has an address.
@@ -97,11 +98,6 @@ func (k *check) judgeParents() {
 			}
 		}
 	}
-	for _, p := range k.parents {
-		if p.ds != nil {
-			k.add(Fault, "The parent zone has a DS record (key tag %s), but nearcast does not sign zones, so validating resolvers reject its answers. Remove the DS record.", list(p.ds))
-		}
-	}
 	if hidden != nil {
 		k.add(Untested, "The NS records and the glue at %s cannot be seen, because both zones are served there. Compare the parent zone with the records below.", list(hidden))
 	}
@@ -150,6 +146,10 @@ func (k *check) judgeChildren() {
 		update = "If the zone changed just now, wait. Otherwise \"nearcast status\" on that director shows why transfers fail."
 		start = "Check that this address belongs to a director. \"nearcast status\" there shows if transfers fail."
 	}
+	if k.zone.Signs {
+		update += " Also compare the key folders, and the clocks."
+	}
+	serial, source := k.wantedSerial()
 	for _, s := range k.children {
 		role := "director"
 		if !s.ours {
@@ -171,8 +171,8 @@ func (k *check) judgeChildren() {
 		}
 		switch {
 		case s.soa == nil:
-		case s.soa.Serial != k.want.soa.Serial:
-			k.add(Fault, "%s has serial %d, but %s has %d. %s", s, s.soa.Serial, k.source, k.want.soa.Serial, update)
+		case s.soa.Serial != serial:
+			k.add(Fault, "%s has serial %d, but %s has %d. %s", s, s.soa.Serial, source, serial, update)
 		case s.ns == nil:
 			k.add(Fault, "%s did not answer the query for NS. Check its rate limit and its firewalls.", s)
 		case !slices.Equal(s.ns, k.want.ns):
@@ -182,6 +182,19 @@ func (k *check) judgeChildren() {
 	if !slices.ContainsFunc(k.children, func(s *childServer) bool { return s.ours && s.soa != nil }) {
 		k.Incomplete = true
 	}
+}
+
+// wantedSerial returns the serial that all name servers must have, and who has it. If directors sign the zone, it depends on their keys. Then they must only agree.
+func (k *check) wantedSerial() (serial uint32, source string) {
+	if k.want.soa != nil {
+		serial, source = k.want.soa.Serial, k.source
+	}
+	for _, s := range k.children {
+		if k.zone.Signs && s.ours && s.soa != nil && newer(s.soa.Serial, serial) {
+			serial, source = s.soa.Serial, s.String()
+		}
+	}
+	return serial, source
 }
 
 // failures names the transports over which a server fails, such as "TCP (timeout)". If this machine is the likely cause, it leaves the

@@ -18,6 +18,7 @@ type parentServer struct {
 	alias      bool     // the parent zone answers with a CNAME for the name of the zone
 	delegation contents // without a SOA
 	ds         []uint16 // key tags, sorted
+	dsRecords  []*dns.DS
 	dsKnown    bool
 }
 
@@ -94,7 +95,8 @@ func (k *check) askParentServer(ctx context.Context, p *parentServer) {
 		p.hidden, p.lame = false, "it serves only the child zone"
 		return
 	}
-	for _, ds := range find[*dns.DS](r.Answer, k.Zone) {
+	p.dsRecords = find[*dns.DS](r.Answer, k.Zone)
+	for _, ds := range p.dsRecords {
 		p.ds = append(p.ds, ds.KeyTag)
 	}
 	slices.Sort(p.ds)

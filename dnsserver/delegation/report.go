@@ -9,6 +9,8 @@ import (
 	"text/tabwriter"
 
 	"github.com/miekg/dns"
+
+	"github.com/nearcast/nearcast/zones/dnssec"
 )
 
 // A Level says how serious a finding is.
@@ -33,7 +35,8 @@ type Report struct {
 	Missing    bool   // the parent zone has no delegation
 	Incomplete bool   // the parent zone, the zone's records or all directors were out of reach
 	Findings   []Finding
-	Records    []dns.RR // for the parent zone
+	Records    []dns.RR      // for the parent zone
+	World      *dnssec.World // the keys and the DS records that the servers have
 
 	rows [][]string // one for each address of a server
 }

@@ -1,0 +1,150 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/miekg/dns"
+
+	"github.com/nearcast/nearcast/internal/file"
+	"github.com/nearcast/nearcast/zones"
+	"github.com/nearcast/nearcast/zones/dnssec"
+)
+
+// signingPoll is how often a director looks if a new week has begun, or if the state of a key has changed. A timer would miss a clock that is set.
+const signingPoll = time.Second
+
+// keyFolders has the folders with keys of zones, by path.
+type keyFolders map[string]*dnssec.Folder
+
+func (all keyFolders) open(dir, path string) *dnssec.Folder {
+	if path = file.Absolute(dir, path); all[path] == nil {
+		all[path] = dnssec.OpenFolder(path)
+	}
+	return all[path]
+}
+
+// signers returns the signers by zone. l can be nil.
+func (l *loaded) signers() map[string]*dnssec.Signer {
+	all := map[string]*dnssec.Signer{}
+	for i := 0; l != nil && i < len(l.zoneConfigs); i++ {
+		if s := l.zoneConfigs[i].Signer; s != nil {
+			all[s.Zone] = s
+		}
+	}
+	return all
+}
+
+// loadZoneKeys reads the keys of the zones that the director signs. It reuses the signatures of prev, which can be nil.
+func (l *loaded) loadZoneKeys(prev *loaded, report zones.Reporter) {
+	folders, before, now := keyFolders{}, prev.signers(), time.Now()
+	for i, z := range l.zoneConfigs {
+		if z.DNSSEC.Keys == "" {
+			continue
+		}
+		zone, folder := dns.CanonicalName(z.Name), folders.open(l.dir, z.DNSSEC.Keys)
+		// With "/.", the watcher sees new files in the folder.
+		l.files = append(append(append(l.files, folder.Path+"/."), folder.Files(zone, dnssec.PublicEnd)...), folder.Files(zone, dnssec.PrivateEnd)...)
+		keys, err := folder.Keys(zone, true)
+		if err == nil {
+			err = dnssec.Check(keys, now)
+		}
+		if err != nil {
+			accepted := "a folder with the keys of the zone. Copy it from a director that works"
+			if keys == nil && folder.Files(zone, "") == nil {
+				accepted += fmt.Sprintf(". Only for the first key, run: nearcast keygen dnssec %s --out %s", z.Name, folder.Path)
+			}
+			report(keyOf("zones", i)+".dnssec.keys", z.DNSSEC.Keys+": "+err.Error(), accepted)
+			continue
+		}
+		l.zoneConfigs[i].Signer = dnssec.NewSigner(zone, keys, now, before[zone])
+	}
+}
+
+// setTime gives the zones the time for their signatures.
+func (l *loaded) setTime(now time.Time) {
+	for i := range l.zoneConfigs {
+		z := &l.zoneConfigs[i]
+		if z.Now = now; z.Signer != nil && !z.Signer.IsCurrent(now) {
+			z.Signer = z.Signer.At(now)
+		}
+	}
+}
+
+// signAgain puts new signatures in use if their time has come. It reads no file, so it also works while the configuration on disk has errors.
+func (d *director) signAgain(ctx context.Context) {
+	now := time.Now()
+	if !slices.ContainsFunc(d.loaded.Set.Zones[:d.loaded.own], func(z *zones.Zone) bool { return z.Signer != nil && !z.Signer.IsCurrent(now) }) {
+		return
+	}
+	next, err := d.loaded.with(nil)
+	if err == nil {
+		err = d.use(ctx, next)
+	}
+	if err != nil && !d.signingFails && ctx.Err() == nil {
+		d.log.Error("zones keep their old signatures, because new ones cannot be made", "error", err)
+	}
+	d.signingFails = err != nil
+}
+
+// logKeys logs the zones that have new signatures, or whose keys have new states. prev can be nil.
+func (l *loaded) logKeys(prev *loaded, log *slog.Logger) {
+	before, lines := prev.signers(), 0
+	for _, z := range l.Set.Zones {
+		if s := z.Signer; s != nil && z.Absent == "" && (before[z.Name] == nil || before[z.Name].Version() != s.Version()) && lines < maxTold {
+			lines++
+			log.Info("keys of a zone in use", "zone", z.Name, "serial", z.Serial(), "keys", describeKeys(s.Keys, time.Now()))
+		}
+	}
+}
+
+// describeKeys lists the keys with their states, apart from retired ones.
+func describeKeys(keys []*dnssec.Key, now time.Time) string {
+	var all []string
+	for _, k := range keys {
+		if !k.Passed(dnssec.Delete, now) {
+			all = append(all, fmt.Sprintf("key %d is %s", k.Tag, k.State(now)))
+		}
+	}
+	if all == nil {
+		return "all keys are retired, so the zone is not signed"
+	}
+	return strings.Join(all, "; ")
+}
+
+// breaksTrust returns an error if the DS record in a parent zone cannot fit both configurations. Validating resolvers would then reject all answers, for a day or two.
+func (l *loaded) breaksTrust(next *loaded) error {
+	const force = "If the parent zone has had no DS record for two days, restart this director instead"
+	var errs []error
+	for _, old := range l.Set.Zones[:l.own] {
+		i := next.position(old.Name)
+		if !old.Signer.Signs() || i < 0 {
+			continue
+		}
+		switch z, name := next.Set.Zones[i], strings.TrimSuffix(old.Name, "."); {
+		case z.Signer == nil && !z.IsSigned():
+			errs = append(errs, fmt.Errorf(`%s would lose its signatures. Put "dnssec" back, and run "nearcast keys unsign %[1]s". %s`, name, force))
+		case z.Signer.Signs() && !z.Signer.Follows(old.Signer):
+			errs = append(errs, fmt.Errorf(`%s would lose the key that it uses now. Put its files back, and run "nearcast keys roll %[1]s". %s`, name, force))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// warnOfSigning warns if a secondary could serve a zone after its signatures have ended.
+func (l *loaded) warnOfSigning(d *document) {
+	for i, z := range l.Set.Zones[:l.own] {
+		transfer := l.Zones[i].Transfer
+		if !z.Signer.Signs() || z.SOA == nil || transfer.Allow == nil && transfer.Keys == nil {
+			continue
+		}
+		if expire := z.SOA.RRs[0].(*dns.SOA).Expire; time.Duration(expire)*time.Second > dnssec.Week {
+			d.warn(keyOf("zones", i)+".file", fmt.Sprintf("the SOA lets secondaries serve the zone for %d s without a director, but its signatures can end after a week. Set the expire time in the SOA to 604800", expire))
+		}
+	}
+}
