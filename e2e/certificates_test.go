@@ -206,14 +206,14 @@ func TestChallenges(t *testing.T) {
 	f.until("a director that starts alone has the challenges", func() bool { return textsAt(f.dns[0], name) == "four three" })
 }
 
-// startResolver returns the port of a server that asks the directors in turn, as the resolver of an authority does. It believes the first one that replies.
+// startResolver returns the port of a server that asks the directors in turn, as the resolver of an authority does. It believes the first one that replies without SERVFAIL.
 func (f *fleet) startResolver() int {
 	port := freePorts(f.t, 1)[0]
 	var turn atomic.Int64
 	handler := dns.HandlerFunc(func(w dns.ResponseWriter, q *dns.Msg) {
 		first := int(turn.Add(1))
 		for i := range directors {
-			if r, _, err := (&dns.Client{Timeout: queryTimeout}).Exchange(q, local(f.dns[(first+i)%directors])); err == nil {
+			if r, _, err := (&dns.Client{Timeout: queryTimeout}).Exchange(q, local(f.dns[(first+i)%directors])); err == nil && r.Rcode != dns.RcodeServerFailure {
 				r.RecursionAvailable = true
 				_ = w.WriteMsg(r) // the authority then reports the failure
 				return
@@ -332,4 +332,35 @@ func TestCertificates(t *testing.T) {
 		clients.Go(func() { obtain([]string{"certbot", "lego", "lego", "lego", "lego"}[i%5], fmt.Sprint("many", i)) })
 	}
 	clients.Wait()
+}
+
+// After NOERROR, no director denies the record: neither one that stops, nor one that starts. It may fail to answer, because resolvers then ask another one.
+func TestChallengesDuringRestarts(t *testing.T) {
+	t.Parallel()
+	f := newChallengeFleet(t)
+	var phase atomic.Value
+	var client sync.WaitGroup
+	phase.Store("runs")
+	client.Go(func() {
+		for i := 0; phase.Load() != "done"; i++ {
+			name := fmt.Sprint("_acme-challenge.n", i, ".apps")
+			if outcome(signedExchange("udp", f.dns[0], "acme.", updateOf("+"+name+" 60 TXT token"))) != "NOERROR" {
+				continue
+			}
+			r, _, err := (&dns.Client{Timeout: queryTimeout}).Exchange(new(dns.Msg).SetQuestion(name+".geo.example.com.", dns.TypeTXT), local(f.dns[1]))
+			if err == nil && r.Rcode != dns.RcodeServerFailure && len(r.Answer) == 0 {
+				t.Errorf("the director that %s denies %s", phase.Load(), name)
+			}
+			time.Sleep(30 * time.Millisecond) // the table has room for a limited number
+		}
+	})
+	defer client.Wait()
+	defer phase.Store("done")
+	for range 4 {
+		phase.Store("stops")
+		f.stop(directorName(1), syscall.SIGTERM)
+		phase.Store("starts")
+		f.startDirector(1)
+		f.until("the director answers", func() bool { return f.lookUp(1, 0, "www").err == nil })
+	}
 }
