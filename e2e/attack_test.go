@@ -83,6 +83,7 @@ func newVictim(t *testing.T) *victim {
 	if out, err := command(bin, "keygen", "mesh", "--out", filepath.Join(v.dir, "mesh.key")); err != nil {
 		t.Fatalf("keygen: %v\n%s", err, out)
 	}
+	runIn(t, v.dir, bin, "keygen", "dnssec", "geo.example.com", "--out", "keys")
 	v.write(v.dir, "geo.zone", "$TTL 300\n@ SOA ns1 hostmaster 1 3600 600 604800 30\n@ NS ns1\nns1 A 44.0.2.1\n")
 	v.write(v.dir, "nearcast.yaml", `listen: {dns: "44.0.2.1:53", tls: "44.0.2.1:853", admin: "44.0.2.1:8053"}
 dns:
@@ -95,6 +96,7 @@ regions:
 zones:
   - name: geo.example.com
     file: geo.zone
+    dnssec: {keys: keys}
     services:
       - name: www
         regions:

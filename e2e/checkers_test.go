@@ -14,7 +14,15 @@ func TestCheckers(t *testing.T) {
 	need(t, "root")
 	need(t, "resolvers")
 	need(t, "checkers")
-	n := newInternet(t)
+	t.Run("unsigned", func(t *testing.T) { runCheckers(t, newInternet(t), "NOT_SIGNED") })
+	t.Run("signed", func(t *testing.T) {
+		need(t, "signers")
+		runCheckers(t, newSignedInternet(t, 3600).internet, "DNSSEC10")
+	})
+}
+
+// runCheckers runs zonemaster, whose output must have a word, and dnsviz.
+func runCheckers(t *testing.T, n *internet, word string) {
 	run := func(program string, args ...string) string {
 		t.Helper()
 		out, err := n.command(program, args...).CombinedOutput()
@@ -27,7 +35,7 @@ func TestCheckers(t *testing.T) {
 
 	n.write(n.dir, "root.hints", rootHints)
 	found := run("zonemaster-cli", "--no-ipv6", "--hints", path("root.hints"), "--level", "INFO", "--raw", "--show-testcase", "geo.example.com")
-	for _, ran := range []string{"NOT_SIGNED", "DELEGATION01", "NAMESERVER", "SYNTAX", "ZONE"} {
+	for _, ran := range []string{word, "DELEGATION01", "NAMESERVER", "SYNTAX", "ZONE"} {
 		if !strings.Contains(found, ran) {
 			t.Errorf("zonemaster did not run %s", ran)
 		}

@@ -30,6 +30,12 @@ const peerZones = 10
 func TestPeers(t *testing.T) {
 	testhelp.Long(t)
 	need(t, "peers")
+	t.Run("unsigned", func(t *testing.T) { comparePeers(t, false) })
+	t.Run("signed", func(t *testing.T) { need(t, "signers"); comparePeers(t, true) })
+}
+
+// comparePeers runs the comparison. If signed is set, the zones have signatures, and all queries ask for them.
+func comparePeers(t *testing.T, signed bool) {
 	g := &generator{Rand: rand.New(rand.NewPCG(*peerSeed, 0))}
 	dir := t.TempDir()
 	var names []string
@@ -42,7 +48,10 @@ func TestPeers(t *testing.T) {
 	}
 	slices.Sort(names)
 	config := ""
-	for _, zone := range names {
+	for i, zone := range names {
+		if signed {
+			texts[zone] = signers[i%len(signers)](t, zone, texts[zone])
+		}
 		if err := os.WriteFile(filepath.Join(dir, zoneFile(zone)), []byte(texts[zone]), 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -60,12 +69,17 @@ func TestPeers(t *testing.T) {
 	startServer(t, "nearcast", ports[0], names, bin, "serve", "-c", filepath.Join(dir, "nearcast.yaml"))
 	others := peers()
 	for _, p := range others {
+		p.signed = signed
 		p.start(t, dir, names)
 	}
 
 	cases := make([]*dns.Msg, *peerCases)
 	for i := range cases {
-		cases[i] = g.query()
+		if cases[i] = g.query(); signed && cases[i].IsEdns0() == nil {
+			cases[i].SetEdns0(1232, true)
+		} else if signed {
+			cases[i].IsEdns0().SetDo()
+		}
 	}
 	ours := askAll(t, "nearcast", ports[0], cases)
 	theirs := make([][]reply, len(others))

@@ -21,6 +21,8 @@ import (
 // A busy machine can answer fewer. The documented figures are from a quiet machine, with 200,000.
 var floodRate = flag.Int("attack.rate", 50_000, "forged queries a second")
 
+var floodSigned = flag.Bool("attack.signed", true, "forged queries ask for signatures")
+
 const (
 	forgedNetwork = "16.0.0.0/4"
 	floodTime     = 10 * time.Second
@@ -55,7 +57,7 @@ func newForger(seed uint64) (*forger, error) {
 	f := &forger{fd: fd, random: rand.New(rand.NewPCG(seed, 1)), control: make([]byte, unix.CmsgSpace(unix.SizeofInet4Pktinfo)+unix.CmsgSpace(2))}
 	for i, name := range []string{"x0123456789abcdef.geo.example.com.", "www.geo.example.com."} {
 		q := new(dns.Msg).SetQuestion(name, dns.TypeA)
-		q.SetEdns0(1232, false)
+		q.SetEdns0(1232, *floodSigned)
 		q.IsEdns0().Option = []dns.EDNS0{&dns.EDNS0_SUBNET{Code: dns.EDNS0SUBNET, Family: 1, SourceNetmask: 24, Address: net.IPv4(1, 2, 3, 0)}}
 		if f.queries[i], err = q.Pack(); err != nil {
 			return nil, err

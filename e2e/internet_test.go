@@ -42,35 +42,8 @@ func newInternet(t *testing.T) *internet {
 		t.Fatal(err)
 	}
 	n := &internet{newNamespace(t), t, t.TempDir()}
-	n.write(n.dir, "root.zone", `. 86400 SOA a.root. host.root. 1 3600 600 604800 300
-. 86400 NS a.root.
-a.root. 86400 A 44.0.1.1
-geo.example.com. 3600 NS ns1.geo.example.com.
-geo.example.com. 3600 NS ns2.geo.example.com.
-ns1.geo.example.com. 3600 A 44.0.2.1
-ns2.geo.example.com. 3600 A 45.0.2.1
-narrow.example.com. 3600 NS ns.narrow.example.com.
-ns.narrow.example.com. 3600 A 44.0.6.1
-1.2.0.44.in-addr.arpa. 3600 PTR ns1.geo.example.com.
-1.2.0.45.in-addr.arpa. 3600 PTR ns2.geo.example.com.
-`)
-	n.write(n.dir, "nsd.conf", `server:
-  ip-address: 44.0.1.1
-  server-count: 1
-  username: ""
-  zonesdir: FOLDER
-  pidfile: ""
-  database: ""
-  xfrdfile: "FOLDER/xfrd.state"
-  zonelistfile: "FOLDER/zone.list"
-  rrl-ratelimit: 0
-remote-control:
-  control-enable: no
-zone:
-  name: "."
-  zonefile: root.zone
-`)
-	startCommand(t, "nsd", n.command("nsd", "-d", "-c", filepath.Join(n.dir, "nsd.conf")), []string{"."}, n.asker(rootServer))
+	n.write(n.dir, "root.zone", rootZone)
+	n.startRoot()
 	n.write(n.dir, "geo.zone", `$TTL 3600
 @ SOA ns1 hostmaster 2026010101 14400 3600 1209600 3600
 @ NS ns1
@@ -111,6 +84,42 @@ zones:
 `+services)
 	startCommand(t, "nearcast", n.command(bin, "serve", "-c", filepath.Join(n.dir, "nearcast.yaml")), []string{"geo.example.com."}, n.asker(ourServer))
 	return n
+}
+
+const rootZone = `. 86400 SOA a.root. host.root. 1 3600 600 604800 300
+. 86400 NS a.root.
+a.root. 86400 A 44.0.1.1
+geo.example.com. 3600 NS ns1.geo.example.com.
+geo.example.com. 3600 NS ns2.geo.example.com.
+ns1.geo.example.com. 3600 A 44.0.2.1
+ns2.geo.example.com. 3600 A 45.0.2.1
+narrow.example.com. 3600 NS ns.narrow.example.com.
+ns.narrow.example.com. 3600 A 44.0.6.1
+1.2.0.44.in-addr.arpa. 3600 PTR ns1.geo.example.com.
+1.2.0.45.in-addr.arpa. 3600 PTR ns2.geo.example.com.
+`
+
+// startRoot serves the file root.zone.
+func (n *internet) startRoot() *os.Process {
+	n.write(n.dir, "nsd.conf", `server:
+  ip-address: 44.0.1.1
+  server-count: 1
+  username: ""
+  zonesdir: FOLDER
+  pidfile: ""
+  database: ""
+  xfrdfile: "FOLDER/xfrd.state"
+  zonelistfile: "FOLDER/zone.list"
+  rrl-ratelimit: 0
+remote-control:
+  control-enable: no
+zone:
+  name: "."
+  zonefile: root.zone
+`)
+	cmd := n.command("nsd", "-d", "-c", filepath.Join(n.dir, "nsd.conf"))
+	startCommand(n.t, "nsd", cmd, []string{"."}, n.asker(rootServer))
+	return cmd.Process
 }
 
 // write writes a file. It replaces FOLDER in the text by the folder's path.

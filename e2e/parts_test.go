@@ -29,9 +29,10 @@ var parts = []part{
 		return fmt.Sprintf("version %d, DO %v", o.Version(), o.Do())
 	}},
 	// A server that compresses names better may send a complete reply where the peers truncate theirs. A referral
-	// without some of the glue is not complete.
+	// without some of the glue is not complete. Nor is a reply that stops at an alias to another zone, where nearcast goes on.
 	{name: "truncation", text: func(_ []string, r, ours reply) string {
-		return fmt.Sprint(r.udp.Truncated || len(glueOf(r.udp)) < len(glueOf(ours.whole)))
+		stops := len(r.whole.Answer) > 0 && len(r.whole.Answer)+len(r.whole.Ns) < len(ours.whole.Answer)+len(ours.whole.Ns)
+		return fmt.Sprint(r.udp.Truncated || stops || len(glueOf(r.udp)) < len(glueOf(ours.whole)))
 	}, fine: "false"},
 	{name: "answer", text: func(_ []string, r, _ reply) string { return sorted(r.whole.Answer) }},
 	{name: "authority", text: authority},
@@ -47,7 +48,8 @@ func flags(_ []string, r, _ reply) string {
 // authority returns the authority section without an apex's NS records, which some servers add to answers.
 func authority(zones []string, r, _ reply) string {
 	return sorted(slices.DeleteFunc(slices.Clone(r.whole.Ns), func(rr dns.RR) bool {
-		return rr.Header().Rrtype == dns.TypeNS && slices.Contains(zones, strings.ToLower(rr.Header().Name))
+		sig, _ := rr.(*dns.RRSIG)
+		return (rr.Header().Rrtype == dns.TypeNS || sig != nil && sig.TypeCovered == dns.TypeNS) && slices.Contains(zones, strings.ToLower(rr.Header().Name))
 	}))
 }
 

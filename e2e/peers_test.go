@@ -25,6 +25,7 @@ type peer struct {
 	command func(config string) []string
 	config  func(dir string, port int, zones []string) string
 	port    int
+	signed  bool // its zones have signatures
 }
 
 // zoneFile returns the file name of a zone.
@@ -142,8 +143,18 @@ func (p *peer) start(t *testing.T, dir string, zones []string) {
 	}
 	p.port = freePorts(t, 1)[0]
 	config := filepath.Join(own, peerConfig)
-	if err := os.WriteFile(config, []byte(p.config(own, p.port, zones)), 0o600); err != nil {
+	text, database := p.config(own, p.port, zones), p.signed && p.name == "pdns_server" // PowerDNS needs one to know of signatures
+	if database {
+		text += "bind-dnssec-db=" + filepath.Join(own, "dnssec.db") + "\n"
+	}
+	if err := os.WriteFile(config, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
+	}
+	if database {
+		runIn(t, own, "pdnsutil", "create-bind-db", "dnssec.db")
+		for _, zone := range zones {
+			runIn(t, own, "pdnsutil", append(p.command(config), "set-presigned", zone)...)
+		}
 	}
 	startServer(t, p.name, p.port, zones, p.name, p.command(config)...)
 }

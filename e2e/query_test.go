@@ -59,7 +59,7 @@ func (c *cluster) ask(director, client int) answer {
 // its client subnet.
 func askOver(director, client int, service, network string, dial func() (net.Conn, error)) answer {
 	q := new(dns.Msg).SetQuestion(service+".geo.example.com.", dns.TypeA)
-	q.SetEdns0(1232, false)
+	q.SetEdns0(1232, true)
 	prefix := netip.MustParsePrefix(network)
 	q.IsEdns0().Option = append(q.IsEdns0().Option, &dns.EDNS0_SUBNET{
 		Code: dns.EDNS0SUBNET, Family: 1, SourceNetmask: uint8(prefix.Bits()), Address: prefix.Addr().AsSlice(),

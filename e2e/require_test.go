@@ -79,6 +79,14 @@ var present = map[string]func() error{
 		}
 		return nil
 	},
+	"signers": func() error { // Debian's bind9-utils, bind9-dnsutils, ldnsutils, knot-dnssecutils, knot and pdns-server
+		for _, program := range []string{"dnssec-signzone", "dnssec-verify", "delv", "ldns-signzone", "ldns-verify-zone", "kzonecheck", "keymgr", "pdnsutil"} {
+			if _, err := exec.LookPath(program); err != nil {
+				return err
+			}
+		}
+		return nil
+	},
 	"docker": func() error { _, err := findCompose(); return err },
 	"peers": func() error { // Debian's nsd, knot, bind9 and pdns-server with pdns-backend-bind
 		for _, p := range peers() {

@@ -9,7 +9,7 @@ import (
 	"text/template"
 )
 
-// worldConfig is the configuration of all nodes of a world. The checks have their default settings.
+// worldConfig is the configuration of all nodes of a world. The checks have their default settings. The zone is signed, unless it has announced names.
 const worldConfig = `
 listen: {}
 geo: {database: ../geo.mmdb}
@@ -27,6 +27,9 @@ regions:
 zones:
   - name: geo.example.com
     file: geo.zone
+    {{- if not .Outwards}}
+    dnssec: {keys: ../keys}
+    {{- end}}
     services:
       - name: www
         ttl: 30
@@ -54,6 +57,7 @@ func (w *world) writeFiles() {
 	if err != nil {
 		w.t.Fatal(err)
 	}
+	runIn(w.t, w.path("."), w.bin, "keygen", "dnssec", "geo.example.com", "--out", "keys")
 	writeDatabase(w.t, w.path("geo.mmdb"), clientPlaces())
 	type region struct {
 		Name, Location, Endpoint string
