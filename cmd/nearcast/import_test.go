@@ -15,6 +15,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -22,10 +23,11 @@ import (
 
 	"github.com/nearcast/nearcast/dnsserver"
 	"github.com/nearcast/nearcast/geo"
+	"github.com/nearcast/nearcast/healthmesh/agent"
 	"github.com/nearcast/nearcast/healthmesh/health"
-	"github.com/nearcast/nearcast/healthmesh/load"
 	"github.com/nearcast/nearcast/healthmesh/view"
 	"github.com/nearcast/nearcast/internal/importer"
+	"github.com/nearcast/nearcast/internal/testhelp"
 	"github.com/nearcast/nearcast/steer"
 )
 
@@ -345,14 +347,22 @@ func TestMovingGuide(t *testing.T) {
 	}
 	exporter := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, metrics[1]) }))
 	defer exporter.Close()
-	c := all[len(all)-1].Regions[0].Load
-	c.URL = exporter.URL
+	r := all[len(all)-1].Regions[0]
+	r.Load.URL, r.Backends.URL = exporter.URL, exporter.URL
 	var running sync.WaitGroup
+	var mesh lastStatus
 	t.Cleanup(running.Wait)
-	tracker := new(load.Tracker).Reload(t.Context(), &running, load.Options{Source: c, Capacity: 2000, Log: slog.New(slog.NewTextHandler(testLog{t}, nil))})
-	tracker.Update(<-tracker.Readings)
-	var status health.Status
-	if tracker.AddTo(&status); math.Abs(status.Load-1200) > 1 {
-		t.Errorf("the load is %v, but the guide says 1200", status.Load)
+	running.Go(func() {
+		agent.Run(t.Context(), &mesh, agent.Options{Load: r.Load, Backends: r.Backends, Capacity: r.Capacity, MaxCapacity: r.maxCapacity(), Log: slog.New(slog.DiscardHandler)}, nil)
+	})
+	if !testhelp.Within(time.Minute, func() bool { s := mesh.Load(); return s != nil && math.Abs(s.Load-1200) < 1 && s.Capacity == 1500 }) {
+		t.Errorf("the agent reports %+v, but the guide says a load of 1200 and a capacity of 1500", mesh.Load())
 	}
 }
+
+// lastStatus is a mesh that keeps what an agent published last.
+type lastStatus struct{ atomic.Pointer[health.Status] }
+
+func (m *lastStatus) Publish(s health.Status) { m.Store(&s) }
+
+func (*lastStatus) WitnessTargets() (<-chan struct{}, func() []health.EndpointID) { return nil, nil }

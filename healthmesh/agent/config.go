@@ -36,6 +36,9 @@ type BackendsConfig struct {
 	// A URL that answers with a list of backends, as Prometheus reads it (http_sd): the same JSON as in file, at most 8 MiB. It begins with
 	// http:// or https://, and can have "user:password@" before the host. docs/STORES.md has an example for Eureka.
 	URL string `mapstructure:"url"`
+	// Use it with url if you have only the number of working backends, and no list. The URL then answers with metrics in the format of Prometheus, and this is the name of the one with
+	// the number. Its samples are added up. Agents cannot check such backends. docs/MOVING.md has an example for CloudWatch. Optional.
+	Metric string `mapstructure:"metric"`
 	// Time between two readings of the list, 100ms to 1h. Optional. Default: 5s for dns and url, 1s for file.
 	Interval time.Duration `mapstructure:"interval"`
 	// Capacity of each backend that has no capacity of its own, above 0. It has the same unit as the capacity of the
@@ -69,7 +72,7 @@ const (
 )
 
 func (c BackendsConfig) isZero() bool {
-	return !c.configured() && c.Port == 0 && c.Server == "" && c.Interval == 0 && c.Capacity == 0 && c.MinLive == 0 &&
+	return !c.configured() && c.Port == 0 && c.Metric == "" && c.Server == "" && c.Interval == 0 && c.Capacity == 0 && c.MinLive == 0 &&
 		c.Check.IsZero()
 }
 
@@ -161,6 +164,9 @@ func (c BackendsConfig) validateDNS(key string, report valid.Reporter) {
 func (c BackendsConfig) validateURL(key string, report valid.Reporter) {
 	if u, err := url.Parse(c.URL); c.URL != "" && (err != nil || u.Hostname() == "" || u.Scheme != "http" && u.Scheme != "https") {
 		report(key+".url", "an invalid URL (not shown)", "http:// or https:// with a host") // the value can have a password
+	}
+	if c.Metric != "" && (c.URL == "" || !c.Check.IsZero()) {
+		report(key+".metric", c.Metric, "only with url, and without check")
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"net"
 	"net/http"
 	"net/netip"
@@ -20,6 +21,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/nearcast/nearcast/healthmesh/health"
+	"github.com/nearcast/nearcast/healthmesh/load"
 	"github.com/nearcast/nearcast/internal/file"
 	"github.com/nearcast/nearcast/internal/valid"
 )
@@ -52,6 +54,8 @@ func newDiscoverer(c BackendsConfig) discoverer {
 		return dnsDiscoverer(c)
 	case c.File != "":
 		return fileDiscoverer(c.File)
+	case c.Metric != "":
+		return countDiscoverer(c.URL, c.Metric)
 	case c.URL != "":
 		return urlDiscoverer(c.URL, c.Interval)
 	}
@@ -60,6 +64,24 @@ func newDiscoverer(c BackendsConfig) discoverer {
 		all = append(all, backend{b.Address, b.Capacity})
 	}
 	return func(context.Context) ([]backend, error) { return inOrder(all) }
+}
+
+// countDiscoverer reads the number of working backends from a metric, and lists so many. They have no addresses.
+func countDiscoverer(url, metric string) discoverer {
+	return func(ctx context.Context) ([]backend, error) {
+		n, err := load.Read(ctx, load.Config{URL: url, Metric: metric})
+		if err != nil {
+			return nil, err
+		}
+		if n > maxBackends {
+			return nil, fmt.Errorf("%s is %v; accepted: at most %d backends", metric, n, maxBackends)
+		}
+		all := make([]backend, int(math.Round(n)))
+		for i := range all {
+			all[i].addr = fmt.Sprintf("number-%04d:1", i)
+		}
+		return all, nil
+	}
 }
 
 // inOrder sorts backends and takes each once.

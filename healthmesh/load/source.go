@@ -39,6 +39,13 @@ func newSource(c Config, capacity float64) (read source, done func()) {
 	}, done
 }
 
+// Read reads a number once from a source with a URL.
+func Read(ctx context.Context, c Config) (float64, error) {
+	read, done := newSource(c.WithDefaults(), 0)
+	defer done()
+	return read(ctx)
+}
+
 // A finder finds the load in an answer.
 type finder func(c Config, body []byte) (float64, error)
 
