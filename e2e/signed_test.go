@@ -221,7 +221,7 @@ func TestSignedLife(t *testing.T) {
 	copyKeys()
 	keys("takes the place of the old keys", "keys", "next")
 	copyKeys()
-	keys("Remove the old DS record", "keys", "next")
+	keys("remove the old one", "keys", "next")
 	n.setDS(spare)
 	keys("The roll is done", "keys", "next")
 	copyKeys()

@@ -70,7 +70,7 @@ func (l *loaded) summary(w io.Writer, path string) {
 	fmt.Fprintf(w, "%s: good: %s\n", path, l.size())
 	for _, z := range l.Set.Zones {
 		if z.Signer != nil {
-			fmt.Fprintf(w, "dnssec: %s: %s\n", strings.TrimSuffix(z.Name, "."), describeKeys(z.Signer.Keys, time.Now()))
+			fmt.Fprintf(w, "dnssec: %s: %s\n", strings.TrimSuffix(z.Name, "."), describeKeys(z.Signer.Keys))
 		} else if z.IsSigned() && l.serves {
 			fmt.Fprintf(w, "dnssec: %s: its signatures are valid until %s UTC\n", strings.TrimSuffix(z.Name, "."), z.Expires.UTC().Format(time.DateTime))
 		}

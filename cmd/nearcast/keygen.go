@@ -139,9 +139,16 @@ func keyOwner(path string) (uid, gid int, err error) {
 	if err != nil {
 		return 0, 0, err
 	}
-	u, err := user.Lookup(c.User)
-	if err != nil {
+	if uid, gid, err = lookUpUser(c.User); err != nil {
 		return 0, 0, fmt.Errorf("%s: %w", config, err)
+	}
+	return uid, gid, nil
+}
+
+func lookUpUser(name string) (uid, gid int, err error) {
+	u, err := user.Lookup(name)
+	if err != nil {
+		return 0, 0, err
 	}
 	uid, err = strconv.Atoi(u.Uid)
 	gid, err2 := strconv.Atoi(u.Gid)

@@ -36,8 +36,8 @@ the folder to all directors when a command says so. docs/DNSSEC.md explains each
 // A keySurvey has the flags of the commands that ask the name servers and the parent.
 type keySurvey struct {
 	delegationCheck
-	path string
-	also []string
+	path         string
+	also, ignore []string
 }
 
 func (s *keySurvey) flags(cmd *cobra.Command) {
@@ -45,6 +45,7 @@ func (s *keySurvey) flags(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&s.resolver, "resolver", "", "the resolver that finds the parent zone, ADDRESS or ADDRESS:PORT (default: those in "+resolvConf+")")
 	cmd.Flags().Uint16Var(&s.port, "port", 53, "the port of all name servers, for a test network")
 	cmd.Flags().StringSliceVar(&s.also, "also", nil, "more addresses to ask. With anycast, list an address of its own for each director")
+	cmd.Flags().StringSliceVar(&s.ignore, "ignore", nil, "do not wait for these addresses if they do not answer, because their servers are gone")
 }
 
 // A surveyed is a zone with its keys, and with what its servers have.
@@ -90,6 +91,10 @@ func (s *keySurvey) survey(ctx context.Context, names []string) (all []surveyed,
 		}
 		for _, rr := range z.Records {
 			report.World.LongestTTL = max(report.World.LongestTTL, time.Duration(rr.Header().Ttl)*time.Second)
+		}
+		f.user = l.User
+		for _, addr := range s.ignore {
+			report.World.Ignore(addr)
 		}
 		all = append(all, surveyed{f, report.World})
 	}
@@ -149,7 +154,7 @@ func newKeysStatus() *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			all, err := s.survey(cmd.Context(), args)
 			for _, z := range all {
-				z.printStatus(cmd.OutOrStdout(), time.Now())
+				z.printStatus(cmd.OutOrStdout())
 			}
 			return err
 		},
@@ -158,7 +163,7 @@ func newKeysStatus() *cobra.Command {
 	return cmd
 }
 
-func (z surveyed) printStatus(w io.Writer, now time.Time) {
+func (z surveyed) printStatus(w io.Writer) {
 	name := strings.TrimSuffix(z.zone, ".")
 	fmt.Fprintf(w, "%s: keys in %s\n", name, z.path)
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
@@ -166,13 +171,13 @@ func (z surveyed) printStatus(w io.Writer, now time.Time) {
 	for _, k := range z.keys {
 		servers := len(slices.DeleteFunc(slices.Clone(z.world.Servers), func(s dnssec.Server) bool { return !s.Publishes(k) }))
 		parents := len(slices.DeleteFunc(slices.Clone(z.world.Parents), func(p dnssec.Parent) bool { return !p.Has(k) }))
-		fmt.Fprintf(table, "  %d\t%s\t%d\t%s\t%d of %d\t%d of %d\n", k.Tag, dns.AlgorithmToString[k.DNSKEY.Algorithm], k.DNSKEY.Flags, k.State(now), servers, len(z.world.Servers), parents, len(z.world.Parents))
+		fmt.Fprintf(table, "  %d\t%s\t%d\t%s\t%d of %d\t%d of %d\n", k.Tag, dns.AlgorithmToString[k.DNSKEY.Algorithm], k.DNSKEY.Flags, k.State(), servers, len(z.world.Servers), parents, len(z.world.Parents))
 	}
 	table.Flush()
 	for _, s := range z.world.Servers {
 		if s.Silent {
 			fmt.Fprintf(w, "warning: %s does not answer\n", s.Name)
-		} else if slices.ContainsFunc(z.keys, func(k *dnssec.Key) bool { return s.Publishes(k) != k.IsPublished(now) }) {
+		} else if slices.ContainsFunc(z.keys, func(k *dnssec.Key) bool { return s.Publishes(k) != k.IsPublished() }) {
 			fmt.Fprintf(w, "warning: %s has other keys than this folder. Copy the folder to all directors\n", s.Name)
 		}
 	}
@@ -184,7 +189,7 @@ func (z surveyed) printStatus(w io.Writer, now time.Time) {
 	if z.world.Parents == nil {
 		fmt.Fprintln(w, "warning: the parent zone was not found. Name a resolver that works with --resolver")
 	}
-	if dnssec.IsChanging(z.keys, now) {
+	if dnssec.IsChanging(z.keys) {
 		fmt.Fprintf(w, "A change of the keys is under way. To continue it, run: nearcast keys next %s\n", name)
 	}
 }
@@ -216,7 +221,10 @@ With --emergency --force, the new key replaces the old ones at once. Then valida
 			if z.keys = append(slices.Clone(old), fresh); !emergency {
 				return fmt.Sprintf("The roll has begun. The new key %d signs beside the old keys.", fresh.Tag), dnssec.BeginRoll(old, fresh, now)
 			}
-			if dnssec.BeginEmergency(old, fresh, spare != "", now); force {
+			if err := dnssec.BeginEmergency(old, fresh, z.world, now); err != nil {
+				return "", err
+			}
+			if force {
 				dnssec.SwitchNow(z.keys, now)
 				return fmt.Sprintf("The key %d has replaced the old keys. Remove the old DS record from the parent zone now. It must have this one:\n%v", fresh.Tag, fresh.DS()), nil
 			}

@@ -22,6 +22,7 @@ import (
 // A keyFolder has the keys of one zone, for the commands that change them.
 type keyFolder struct {
 	path, zone string
+	user       string // of the configuration; "": not known
 	keys       []*dnssec.Key
 	saved      map[uint16]string // the public files, by tag
 	describes  []string          // the keys as they were read: see dnssec.Describe
@@ -37,6 +38,9 @@ func readKeyFolder(path, zone string) (*keyFolder, error) {
 	if f.keys, err = dnssec.OpenFolder(path).Keys(f.zone, false); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
+	if err := dnssec.CheckPlans(f.keys, time.Now()); err != nil {
+		return nil, err
+	}
 	for _, k := range f.keys {
 		f.saved[k.Tag] = k.PublicText()
 	}
@@ -44,7 +48,7 @@ func readKeyFolder(path, zone string) (*keyFolder, error) {
 	return f, nil
 }
 
-// save writes the keys that are new or have changed. New ones come first, and their private files before the public ones. So a director can use the folder at each moment.
+// save writes the keys that are new or have changed. New ones come first, and their private files before the public ones.
 func (f *keyFolder) save() error {
 	for _, k := range slices.Backward(f.keys) {
 		name, text := filepath.Join(f.path, k.Name()), k.PublicText()
@@ -62,9 +66,13 @@ func (f *keyFolder) save() error {
 	return nil
 }
 
-// savePrivate writes a private key. If root runs the command, the key belongs to the owner of the folder, or else to the user in the nearcast.yaml beside the folder.
+// savePrivate writes a private key. If root runs the command, the key belongs to the owner of the folder. If that is root, it belongs to the user of the
+// configuration, by default the nearcast.yaml beside the folder.
 func (f *keyFolder) savePrivate(path string, k *dnssec.Key) error {
 	uid, gid, err := keyOwner(f.path)
+	if f.user != "" && os.Geteuid() == 0 {
+		uid, gid, err = lookUpUser(f.user)
+	}
 	if err != nil {
 		return fmt.Errorf("no key was made, because its owner is not known: %w", err)
 	}
@@ -86,9 +94,10 @@ func (f *keyFolder) savePrivate(path string, k *dnssec.Key) error {
 }
 
 // printDS prints the records for the parent zone of all keys in use.
-func (f *keyFolder) printDS(w io.Writer, now time.Time) {
+func (f *keyFolder) printDS(w io.Writer) {
+	hasEntry := slices.ContainsFunc(f.keys, func(k *dnssec.Key) bool { return k.IsInUse() && k.IsEntry() })
 	for _, k := range f.keys {
-		if k.IsEntry() && k.Signs(now) && k.IsPublished(now) {
+		if k.IsInUse() && k.IsEntry() == hasEntry {
 			fmt.Fprintln(w, k.DS())
 		}
 	}
@@ -111,7 +120,7 @@ If the folder has a key of the zone already, the command only prints its DS reco
 				return err
 			}
 			now := time.Now()
-			if slices.ContainsFunc(f.keys, func(k *dnssec.Key) bool { return !k.Passed(dnssec.Delete, now) }) {
+			if slices.ContainsFunc(f.keys, func(k *dnssec.Key) bool { return !k.IsRetired() }) {
 				cmd.PrintErrf("%s has a key of this zone, so no new key was made. This is its DS record:\n", out)
 			} else {
 				k, err := dnssec.Generate(f.zone, f.keys)
@@ -123,7 +132,7 @@ If the folder has a key of the zone already, the command only prints its DS reco
 					return err
 				}
 			}
-			f.printDS(cmd.OutOrStdout(), now)
+			f.printDS(cmd.OutOrStdout())
 			return nil
 		},
 	}
@@ -154,7 +163,7 @@ The files of PowerDNS and Knot DNS do not say if a key is a ZSK. Name such files
 			if err != nil {
 				return err
 			}
-			now := time.Now()
+			now, inUse := time.Now(), slices.ContainsFunc(f.keys, (*dnssec.Key).IsInUse)
 			for _, path := range append(args[1:], zsks...) {
 				flags := uint16(dns.ZONE | dns.SEP)
 				if slices.Contains(zsks, path) {
@@ -166,6 +175,8 @@ The files of PowerDNS and Knot DNS do not say if a key is a ZSK. Name such files
 					cmd.PrintErrf("left out: %v\n", err)
 				case err != nil:
 					return err
+				case dnssec.WithTag(f.keys, k.Tag) == nil && inUse:
+					return fmt.Errorf("%s has keys of this zone already, and resolvers would not know one more. Import all keys at once, into an empty folder", out)
 				case dnssec.WithTag(f.keys, k.Tag) == nil:
 					f.keys = append(f.keys, k)
 				case dnssec.WithTag(f.keys, k.Tag).DNSKEY.PublicKey != k.DNSKEY.PublicKey:
@@ -175,8 +186,8 @@ The files of PowerDNS and Knot DNS do not say if a key is a ZSK. Name such files
 			if err := f.save(); err != nil {
 				return err
 			}
-			cmd.PrintErrf("%s: %s\n", out, describeKeys(f.keys, now))
-			f.printDS(cmd.OutOrStdout(), now)
+			cmd.PrintErrf("%s: %s\n", out, describeKeys(f.keys))
+			f.printDS(cmd.OutOrStdout())
 			return nil
 		},
 	}

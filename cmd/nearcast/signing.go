@@ -16,7 +16,7 @@ import (
 	"github.com/nearcast/nearcast/zones/dnssec"
 )
 
-// signingPoll is how often a director looks if a new week has begun, or if the state of a key has changed. A timer would miss a clock that is set.
+// signingPoll is how often a director looks if a new week has begun. A timer would miss a clock that is set.
 const signingPoll = time.Second
 
 // keyFolders has the folders with keys of zones, by path.
@@ -71,7 +71,7 @@ func (l *loaded) setTime(now time.Time) {
 	for i := range l.zoneConfigs {
 		z := &l.zoneConfigs[i]
 		if z.Now = now; z.Signer != nil && !z.Signer.IsCurrent(now) {
-			z.Signer = z.Signer.At(now)
+			z.Signer = dnssec.NewSigner(z.Signer.Zone, z.Signer.Keys, now, z.Signer)
 		}
 	}
 }
@@ -98,17 +98,17 @@ func (l *loaded) logKeys(prev *loaded, log *slog.Logger) {
 	for _, z := range l.Set.Zones {
 		if s := z.Signer; s != nil && z.Absent == "" && (before[z.Name] == nil || before[z.Name].Version() != s.Version()) && lines < maxTold {
 			lines++
-			log.Info("keys of a zone in use", "zone", z.Name, "serial", z.Serial(), "keys", describeKeys(s.Keys, time.Now()))
+			log.Info("keys of a zone in use", "zone", z.Name, "serial", z.Serial(), "keys", describeKeys(s.Keys))
 		}
 	}
 }
 
 // describeKeys lists the keys with their states, apart from retired ones.
-func describeKeys(keys []*dnssec.Key, now time.Time) string {
+func describeKeys(keys []*dnssec.Key) string {
 	var all []string
 	for _, k := range keys {
-		if !k.Passed(dnssec.Delete, now) {
-			all = append(all, fmt.Sprintf("key %d is %s", k.Tag, k.State(now)))
+		if !k.IsRetired() {
+			all = append(all, fmt.Sprintf("key %d is %s", k.Tag, k.State()))
 		}
 	}
 	if all == nil {
@@ -129,8 +129,9 @@ func (l *loaded) breaksTrust(next *loaded) error {
 		switch z, name := next.Set.Zones[i], strings.TrimSuffix(old.Name, "."); {
 		case z.Signer == nil && !z.IsSigned():
 			errs = append(errs, fmt.Errorf(`%s would lose its signatures. Put "dnssec" back, and run "nearcast keys unsign %[1]s". %s`, name, force))
-		case z.Signer.Signs() && !z.Signer.Follows(old.Signer):
-			errs = append(errs, fmt.Errorf(`%s would lose the key that it uses now. Put its files back, and run "nearcast keys roll %[1]s". %s`, name, force))
+		case z.Signer != nil && dnssec.Lost(old.Signer.Keys, z.Signer.Keys) != nil:
+			errs = append(errs, fmt.Errorf(`%s uses the key %d, but its files are missing or older now. Copy the newest key folder to this director. To replace a key, run "nearcast keys roll %[1]s". %[3]s`,
+				name, dnssec.Lost(old.Signer.Keys, z.Signer.Keys).Tag, force))
 		}
 	}
 	return errors.Join(errs...)

@@ -77,14 +77,14 @@ func (k *check) world() *dnssec.World {
 	for _, s := range k.children {
 		switch {
 		case s.keys != nil:
-			w.Servers = append(w.Servers, dnssec.Server{Name: s.String(), Keys: s.keys.all, SOA: s.keys.soa})
+			w.Servers = append(w.Servers, dnssec.Server{Name: s.String(), Addr: s.addr.String(), Keys: s.keys.all, SOA: s.keys.soa})
 		case s.errs[udp] != errNoRoute || !slices.ContainsFunc(k.children, func(o *childServer) bool { return o.name == s.name && o.keys != nil }):
-			w.Servers = append(w.Servers, dnssec.Server{Name: s.String(), Silent: true})
+			w.Servers = append(w.Servers, dnssec.Server{Name: s.String(), Addr: s.addr.String(), Silent: true})
 		}
 	}
 	for _, p := range k.parents {
 		if p.errs[udp] != errNoRoute || !slices.ContainsFunc(k.parents, func(o *parentServer) bool { return o.name == p.name && o.dsKnown }) {
-			w.Parents = append(w.Parents, dnssec.Parent{Name: p.String(), Silent: !p.dsKnown, DS: p.dsRecords})
+			w.Parents = append(w.Parents, dnssec.Parent{Name: p.String(), Addr: p.addr.String(), Silent: !p.dsKnown, DS: p.dsRecords})
 		}
 	}
 	return w
@@ -114,6 +114,9 @@ func (k *check) judgeKeys() {
 		ds.Hdr.Ttl = k.want.ttl
 		k.Records = append(k.Records, ds)
 	}
+	if allSign && slices.ContainsFunc(k.parents, func(p *parentServer) bool { return p.ds != nil }) {
+		k.judgeMix(known)
+	}
 	for _, p := range k.parents {
 		switch {
 		case !p.dsKnown || known == nil:
@@ -125,6 +128,18 @@ func (k *check) judgeKeys() {
 			k.add(Warning, "Only some name servers have valid signatures, but not %s. Add no DS record until all have the same keys.", list(unsigned))
 		case allSign && known[0].keys.forParent() != nil && wanted == nil:
 			k.add(Warning, "The name servers sign with different keys. Add no DS record until all have the same key folder.")
+		}
+	}
+}
+
+// judgeMix reports a name server whose signatures do not fit the keys of another one. A resolver can get the keys from one, and an answer from the other.
+func (k *check) judgeMix(servers []*childServer) {
+	for _, s := range servers {
+		for _, other := range servers {
+			if !slices.ContainsFunc(other.keys.all, func(key *dns.DNSKEY) bool { return dnssec.IsSignedBy(s.keys.soa, key) }) {
+				k.add(Fault, "%s signs with a key that %s does not have, so validating resolvers reject some answers. Give all name servers the same keys, also the ZSK.", s, other)
+				return
+			}
 		}
 	}
 }

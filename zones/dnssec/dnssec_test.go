@@ -57,7 +57,7 @@ func TestWeeks(t *testing.T) {
 	for now := noon; now.Before(noon.Add(3 * Week)); now = now.Add(5 * time.Hour) {
 		before := s.Version()
 		if !s.IsCurrent(now) {
-			s = s.At(now)
+			s = NewSigner(zone, keys, now, s)
 		}
 		sig := s.Sign(rrs, 3600)[0].(*dns.RRSIG)
 		if err := sig.Verify(&keys[0].DNSKEY, rrs); err != nil || !sig.ValidityPeriod(now.Add(-Week)) || !sig.ValidityPeriod(now.Add(Week)) {
@@ -88,7 +88,7 @@ func worldOf(now time.Time, parent []*Key, folders ...[]*Key) *World {
 		soa := record("example. SOA ns. h. 1 1 1 1 1")
 		s := Server{Name: fmt.Sprint("ns", i), SOA: append(soa, NewSigner(zone, keys, now, nil).Sign(soa, 3600)...)}
 		for _, k := range keys {
-			if k.IsPublished(now) {
+			if k.IsPublished() {
 				s.Keys = append(s.Keys, &k.DNSKEY)
 			}
 		}
@@ -154,8 +154,10 @@ func TestRoll(t *testing.T) {
 func TestEmergency(t *testing.T) {
 	old := generate(t)
 	fresh, now := generate(t, old), noon
-	keys, before := []*Key{old, fresh}, NewSigner(zone, saved(t, []*Key{old}), now, nil)
-	BeginEmergency(keys[:1], fresh, false, now)
+	keys, before := []*Key{old, fresh}, saved(t, []*Key{old})
+	if err := BeginEmergency(keys[:1], fresh, worldOf(now, keys[:1]), now); err != nil {
+		t.Fatal(err)
+	}
 	for _, c := range []struct {
 		after     time.Duration
 		parent    []*Key
@@ -166,7 +168,7 @@ func TestEmergency(t *testing.T) {
 		{Week, keys, "Wait until", old},
 		{25 * time.Hour, keys, "takes the place", fresh},
 		{0, keys, "Wait until", fresh},
-		{2 * time.Hour, keys, "Remove the old DS", fresh},
+		{2 * time.Hour, keys, "remove the old one", fresh},
 		{0, keys[1:], "Wait until", fresh},
 		{Week, keys[1:], "The roll is done", fresh},
 	} {
@@ -175,10 +177,29 @@ func TestEmergency(t *testing.T) {
 		s := NewSigner(zone, keys, now, nil)
 		published := slices.DeleteFunc(s.Records(60), func(rr dns.RR) bool { return rr.Header().Rrtype != dns.TypeDNSKEY })
 		sigs := s.Sign(published, 60)
-		if !strings.Contains(step.Text, c.text) || len(published) != 1 || len(sigs) != 1 || sigs[0].(*dns.RRSIG).Verify(&c.published.DNSKEY, published) != nil || !s.Follows(before) {
+		if !strings.Contains(step.Text, c.text) || len(published) != 1 || len(sigs) != 1 || sigs[0].(*dns.RRSIG).Verify(&c.published.DNSKEY, published) != nil || Lost(before, keys) != nil {
 			t.Fatalf("%v: %q, %v, %v; want %q", now, step.Text, published, sigs, c.text)
 		}
-		before = NewSigner(zone, saved(t, keys), now, nil)
+		before = saved(t, keys)
+	}
+	if past := NewSigner(zone, before, noon.Add(-Week), nil); len(past.ofKeys) != 1 || past.ofKeys[0].Tag != fresh.Tag {
+		t.Error("a clock that is behind brings the stolen key back")
+	}
+	if fresh.Times[Delete] = now; Lost(before, keys[:1]) == nil || Lost(keys, before) != nil || BeginEmergency(keys, generate(t), &World{}, now) == nil {
+		t.Error("the loss of the key in use is not found, or retired keys can be replaced")
+	}
+}
+
+// A zone can have a single key with the flags of a ZSK. It must still sign the DNSKEY records during a roll, because the DS record names it.
+func TestRollOfAZSK(t *testing.T) {
+	old := generate(t)
+	old.DNSKEY.Flags = dns.ZONE
+	keys := []*Key{old, generate(t, old)}
+	if err := BeginRoll(keys[:1], keys[1], noon); err != nil {
+		t.Fatal(err)
+	}
+	if s := NewSigner(zone, keys, noon, nil); len(s.ofKeys) != 2 || len(s.ofOther) != 2 {
+		t.Errorf("%d keys sign the keys, and %d the other records", len(s.ofKeys), len(s.ofOther))
 	}
 }
 
@@ -191,11 +212,11 @@ func TestUnsign(t *testing.T) {
 	if rrs := NewSigner(zone, keys, noon, nil).Records(60); !slices.ContainsFunc(rrs, func(rr dns.RR) bool { return strings.HasSuffix(rr.String(), "CDS\t0 0 0 00") }) {
 		t.Errorf("no request to remove the DS record: %v", rrs)
 	}
-	for hour, parent := range [][]*Key{keys, nil, nil, keys, nil, nil, nil} {
-		now := noon.Add(time.Duration(hour) * 13 * time.Hour)
+	for hour, parent := range [][]*Key{keys, nil, nil, keys, nil, nil, nil, nil} {
+		now := noon.Add(time.Duration(hour) * 735 * time.Minute) // two steps are more than the TTL of the DS record, but the TTL of the keys counts, too
 		step := Next(keys, worldOf(now, parent, keys), now)
 		keys = saved(t, keys)
-		if last := hour == 6; step.Done != last || Check(keys, now) != nil || NewSigner(zone, keys, now, nil).Signs() == last {
+		if last := hour == 7; step.Done != last || Check(keys, now) != nil || NewSigner(zone, keys, now, nil).Signs() == last {
 			t.Fatalf("%v: %+v, %v", now, step, Check(keys, now))
 		}
 	}
@@ -204,15 +225,15 @@ func TestUnsign(t *testing.T) {
 func TestBadKeys(t *testing.T) {
 	k, other := generate(t), generate(t)
 	for want, files := range map[string][2]string{
-		"does not have the private key":  {k.PublicText(), other.PrivateText()},
-		"not have the private key that":  {k.PublicText(), "Private-key-format: v1.3\nAlgorithm: 8\nModulus: AQAB\n"},
-		"the private key that belongs":   {k.PublicText(), "Private-key-format: v1.3\nAlgorithm: 15\n"},
-		"no valid DNSKEY record":         {k.PrivateText(), k.PrivateText()},
-		"another key than its name":      {other.PublicText(), other.PrivateText()},
-		"Delete is no time":              {"; Delete: tomorrow\n" + k.PublicText(), k.PrivateText()},
-		".private is missing":            {k.PublicText(), ""},
-		"is in use now":                  {"; Created: 20200101000000\n" + k.PublicText(), k.PrivateText()},
-		"in use after 2030-01-01 00:00:": {"; Inactive: 20300101000000 (Tue Jan  1)\n" + k.PublicText(), k.PrivateText()},
+		"does not have the private key":   {k.PublicText(), other.PrivateText()},
+		"not have the private key that":   {k.PublicText(), "Private-key-format: v1.3\nAlgorithm: 8\nModulus: AQAB\n"},
+		"the private key that belongs":    {k.PublicText(), "Private-key-format: v1.3\nAlgorithm: 15\n"},
+		"no valid DNSKEY record":          {k.PrivateText(), k.PrivateText()},
+		"another key than its name":       {other.PublicText(), other.PrivateText()},
+		"Delete is no time":               {"; Delete: tomorrow\n" + k.PublicText(), k.PrivateText()},
+		".private is missing":             {k.PublicText(), ""},
+		"no key of the zone is in use":    {"; Created: 20200101000000\n" + k.PublicText(), k.PrivateText()},
+		"a time in the future (Inactive)": {"; Inactive: 20300101000000 (Tue Jan  1)\n" + k.PublicText(), k.PrivateText()},
 	} {
 		dir := t.TempDir()
 		for i, end := range []string{PublicEnd, PrivateEnd} {

@@ -25,6 +25,7 @@ const (
 	maxKeyFile = 16 << 10 // octets: an RSA key of 4096 bits takes a quarter
 	maxKeys    = 256      // of one zone, with the retired ones: a roll in each month for twenty years
 	timeForm   = "20060102150405"
+	ownHead    = "; Written by nearcast."
 	dsTTLNote  = "ParentTTL"
 )
 
@@ -125,7 +126,7 @@ func parsePublic(text, zone string) (*Key, error) {
 	case public.Flags&^dns.SEP != dns.ZONE || public.Protocol != 3:
 		return nil, fmt.Errorf("it has the flags %d and the protocol %d, but a key of a zone has 256 or 257, and 3", public.Flags, public.Protocol)
 	}
-	k := &Key{DNSKEY: newDNSKEY(zone, public.Flags, public.Algorithm), Tag: public.KeyTag(), Times: map[Event]time.Time{}}
+	k := &Key{DNSKEY: newDNSKEY(zone, public.Flags, public.Algorithm), Tag: public.KeyTag(), Times: map[Event]time.Time{}, foreign: !strings.HasPrefix(text, ownHead)}
 	k.DNSKEY.PublicKey = public.PublicKey
 	for line := range strings.Lines(text) {
 		words := strings.Fields(line)
@@ -139,7 +140,7 @@ func parsePublic(text, zone string) (*Key, error) {
 				return nil, fmt.Errorf("%s is no number of seconds", e)
 			}
 			k.DSTTL = uint32(ttl)
-		case slices.Contains(changes, e), e == Created, e == Roll, e == replaced, e == served, e == parentReady:
+		case slices.Contains(changes, e), e == Created, e == Roll, e == Emergency, e == replaced, e == served, e == parentReady:
 			t, err := time.Parse(timeForm, words[2])
 			if err != nil {
 				return nil, fmt.Errorf("%s is no time in UTC, such as 20270131235900", e)
@@ -192,7 +193,7 @@ func (k *Key) setPrivate(private crypto.PrivateKey) error {
 // PublicText returns the content of the file with the public key.
 func (k *Key) PublicText() string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "; The key %d of the zone %s\n", k.Tag, k.DNSKEY.Hdr.Name)
+	fmt.Fprintf(&b, "%s The key %d of the zone %s\n", ownHead, k.Tag, k.DNSKEY.Hdr.Name)
 	for _, e := range slices.SortedFunc(maps.Keys(k.Times), func(a, b Event) int { return cmp.Or(k.Times[a].Compare(k.Times[b]), cmp.Compare(a, b)) }) {
 		fmt.Fprintf(&b, "; %s: %s\n", e, k.Times[e].UTC().Format(timeForm))
 	}
@@ -210,43 +211,56 @@ func (k *Key) PrivateText() string {
 	return k.DNSKEY.PrivateKeyString(k.private)
 }
 
-// Describe returns all about the keys that decides the records of the zone, now and later. It has no secret.
+// Describe returns all about the keys that decides the records of the zone. It has no secret.
 func Describe(keys []*Key) (all []string) {
 	for _, k := range keys {
 		text := fmt.Sprint(k.DNSKEY.String(), k.has(Roll), k.isAlwaysInUse())
 		for _, e := range changes {
-			text += " " + k.Times[e].UTC().Format(timeForm)
+			text += fmt.Sprint(" ", k.has(e))
 		}
 		all = append(all, text)
 	}
 	return all
 }
 
-// Check returns an error if the keys cannot sign the zone, now or after one of their events.
-func Check(keys []*Key, now time.Time) error {
-	moments := []time.Time{now}
+// CheckPlans returns an error if another program has planned a change of a key.
+func CheckPlans(keys []*Key, now time.Time) error {
 	for _, k := range keys {
 		for _, e := range changes {
-			if k.Times[e].After(now) {
-				moments = append(moments, k.Times[e])
+			if k.foreign && k.Times[e].After(now) {
+				return fmt.Errorf(`%s%s has a time in the future (%s), but nearcast follows no plans. Copy the keys to a new folder with "nearcast keys import"`, k.Name(), PublicEnd, e)
 			}
 		}
 	}
-	slices.SortFunc(moments, time.Time.Compare)
-	for _, t := range moments {
-		signs, published, ended := false, false, false
-		for _, k := range keys {
-			if k.Signs(t) && k.private == nil {
-				return fmt.Errorf("the file %s%s is missing", k.Name(), PrivateEnd)
-			}
-			signs, published, ended = signs || k.Signs(t) && k.IsPublished(t), published || k.IsPublished(t), ended || k.has(Unsign)
+	return nil
+}
+
+// Check returns an error if the keys cannot sign the zone.
+func Check(keys []*Key, now time.Time) error {
+	if err := CheckPlans(keys, now); err != nil {
+		return err
+	}
+	for _, k := range keys {
+		if k.Signs() && k.private == nil {
+			return fmt.Errorf("the file %s%s is missing", k.Name(), PrivateEnd)
 		}
-		switch {
-		case signs, ended && !published:
-		case t.Equal(now):
-			return errors.New("no key of the zone is in use now")
-		default:
-			return fmt.Errorf("no key of the zone is in use after %s UTC: remove Inactive and Delete from the %s file of the last key", t.UTC().Format(time.DateTime), PublicEnd)
+		if k.has(Emergency) && !k.has(replaced) && k.IsPublished() && slices.ContainsFunc(keys, func(o *Key) bool { return o.has(replaced) && o.IsPublished() }) {
+			return errors.New("it has only some files of an emergency roll, and would publish a stolen key")
+		}
+	}
+	ended := slices.ContainsFunc(keys, func(k *Key) bool { return k.has(Unsign) }) && !slices.ContainsFunc(keys, func(k *Key) bool { return !k.IsRetired() })
+	if !ended && !slices.ContainsFunc(keys, (*Key).IsInUse) {
+		return errors.New("no key of the zone is in use")
+	}
+	return nil
+}
+
+// Lost returns a key that is not retired, but is missing in a newer version of the folder, or has an older state there. It returns nil if there is none.
+func Lost(before, after []*Key) *Key {
+	for _, k := range before {
+		now := WithTag(after, k.Tag)
+		if !k.IsRetired() && (now == nil || now.DNSKEY.PublicKey != k.DNSKEY.PublicKey || slices.ContainsFunc(changes, func(e Event) bool { return k.has(e) && !now.has(e) })) {
+			return k
 		}
 	}
 	return nil

@@ -32,15 +32,21 @@ func Import(path, zone string, flags uint16, rsaAlgorithm uint8, now time.Time) 
 	public := strings.TrimSuffix(strings.TrimSuffix(path, PrivateEnd), PublicEnd) + PublicEnd
 	if _, err := os.Stat(public); err == nil {
 		k, err := ReadKey(public, zone, true)
-		switch {
-		case err != nil:
+		if err != nil {
 			return nil, err
-		case !k.IsPublished(now):
+		}
+		if k.foreign { // the other server would make the next key, but nobody copies it
+			planned := !k.isAlwaysInUse()
+			if maps.DeleteFunc(k.Times, func(_ Event, t time.Time) bool { return t.After(now) }); planned && k.isAlwaysInUse() {
+				k.Times[Created] = now
+			}
+		}
+		switch {
+		case !k.IsPublished():
 			return nil, fmt.Errorf("%s: %w", path, ErrNotInUse)
-		case k.Signs(now) && k.private == nil:
+		case k.Signs() && k.private == nil:
 			return nil, fmt.Errorf("%s has no file with the end %s beside it", public, PrivateEnd)
 		}
-		maps.DeleteFunc(k.Times, func(_ Event, t time.Time) bool { return t.After(now) }) // the other server would make the next key, but nobody copies it
 		return k, nil
 	}
 	text, err := file.Read(path, maxKeyFile)
@@ -50,6 +56,9 @@ func Import(path, zone string, flags uint16, rsaAlgorithm uint8, now time.Time) 
 	k, err := fromPrivate(text, zone, flags, rsaAlgorithm)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
+	}
+	if k.IsEntry() {
+		k.Times[SyncPublish] = now
 	}
 	return k, nil
 }

@@ -20,9 +20,11 @@ type Key struct {
 	DSTTL  uint32 // the longest TTL that the parent's DS records had during a roll, in seconds; 0: not known
 
 	private crypto.Signer // nil if there is no such file
+	foreign bool          // another program wrote its files, so events can be in the future
 }
 
-// An Event is a moment in the life of a key. The file with the public key has a comment for each.
+// An Event is a moment in the life of a key. The file with the public key has a comment for each. It counts as soon as it is in the file, whatever the clock says. Otherwise a director
+// with a wrong clock could go back to a key that the parent no longer names.
 type Event string
 
 // The events that BIND knows, too. A key without Created, Publish and Activate has always been in use.
@@ -38,9 +40,10 @@ const (
 
 // The events of nearcast.
 const (
-	Roll     Event = "Roll"     // it began to replace all other keys. Such a key signs all records, also beside a ZSK
-	Withdraw Event = "Withdraw" // it leaves the DNSKEY records, but still signs
-	Unsign   Event = "Unsign"   // CDS and CDNSKEY ask the parent to remove all DS records (RFC 8078)
+	Roll      Event = "Roll"      // it began to replace all other keys. Such a key signs all records, also beside a ZSK
+	Emergency Event = "Emergency" // with Roll: the other keys were stolen
+	Withdraw  Event = "Withdraw"  // it leaves the DNSKEY records, but still signs
+	Unsign    Event = "Unsign"    // CDS and CDNSKEY ask the parent to remove all DS records (RFC 8078)
 
 	// These are only notes for Next. They change no answer.
 	replaced    Event = "Replaced"    // a roll began that retires the key
@@ -107,36 +110,39 @@ func (k *Key) IsEntry() bool { return k.DNSKEY.Flags&dns.SEP != 0 }
 
 func (k *Key) has(e Event) bool { return !k.Times[e].IsZero() }
 
-// Passed tells if an event has happened.
-func (k *Key) Passed(e Event, now time.Time) bool { return k.has(e) && !k.Times[e].After(now) }
+// IsRetired tells if the key has left the zone for ever.
+func (k *Key) IsRetired() bool { return k.has(Delete) }
 
 func (k *Key) isAlwaysInUse() bool { return !k.has(Created) && !k.has(Publish) && !k.has(Activate) }
 
 // IsPublished tells if the key is in the DNSKEY records.
-func (k *Key) IsPublished(now time.Time) bool {
-	return (k.isAlwaysInUse() || k.Passed(Publish, now) || k.Passed(Activate, now) && !k.has(Roll)) && !k.Passed(Delete, now) && !k.Passed(Withdraw, now)
+func (k *Key) IsPublished() bool {
+	return (k.isAlwaysInUse() || k.has(Publish) || k.has(Activate) && !k.has(Roll)) && !k.IsRetired() && !k.has(Withdraw)
 }
 
 // Signs tells if the key makes signatures.
-func (k *Key) Signs(now time.Time) bool {
-	return (k.isAlwaysInUse() || k.Passed(Activate, now)) && !k.Passed(Inactive, now) && !k.Passed(Delete, now)
+func (k *Key) Signs() bool {
+	return (k.isAlwaysInUse() || k.has(Activate)) && !k.has(Inactive) && !k.IsRetired()
 }
 
+// IsInUse tells if the key is published, and signs.
+func (k *Key) IsInUse() bool { return k.IsPublished() && k.Signs() }
+
 // IsForParent tells if CDS and CDNSKEY name the key.
-func (k *Key) IsForParent(now time.Time) bool {
-	return k.IsPublished(now) && k.Passed(SyncPublish, now) && !k.Passed(SyncDelete, now)
+func (k *Key) IsForParent() bool {
+	return k.IsPublished() && k.has(SyncPublish) && !k.has(SyncDelete)
 }
 
 // State says in words what the key does.
-func (k *Key) State(now time.Time) string {
-	switch published, signs := k.IsPublished(now), k.Signs(now); {
+func (k *Key) State() string {
+	switch published, signs := k.IsPublished(), k.Signs(); {
 	case published && signs:
 		return "in use"
 	case published:
 		return "published, but does not sign"
 	case signs:
 		return "not published, but signs"
-	case k.Passed(Delete, now):
+	case k.IsRetired():
 		return "retired"
 	}
 	return "not in use yet"

@@ -30,6 +30,7 @@ type World struct {
 // A Server is one address of a name server of the zone.
 type Server struct {
 	Name   string // for people
+	Addr   string
 	Silent bool
 	Keys   []*dns.DNSKEY
 	SOA    []dns.RR // with its signatures
@@ -38,16 +39,20 @@ type Server struct {
 // A Parent is one address of a server of the parent zone.
 type Parent struct {
 	Name   string // for people
+	Addr   string
 	Silent bool
 	DS     []*dns.DS
 }
 
 // SignsWith tells if the server signs its records with a key.
-func (s Server) SignsWith(k *Key) bool {
-	soa := slices.DeleteFunc(slices.Clone(s.SOA), func(rr dns.RR) bool { return rr.Header().Rrtype != dns.TypeSOA })
-	return slices.ContainsFunc(s.SOA, func(rr dns.RR) bool {
+func (s Server) SignsWith(k *Key) bool { return IsSignedBy(s.SOA, &k.DNSKEY) }
+
+// IsSignedBy tells if an RRset with its signatures has one by a key.
+func IsSignedBy(rrs []dns.RR, key *dns.DNSKEY) bool {
+	set := slices.DeleteFunc(slices.Clone(rrs), func(rr dns.RR) bool { return rr.Header().Rrtype == dns.TypeRRSIG })
+	return slices.ContainsFunc(rrs, func(rr dns.RR) bool {
 		sig, ok := rr.(*dns.RRSIG)
-		return ok && sig.Verify(&k.DNSKEY, soa) == nil
+		return ok && sig.Verify(key, set) == nil
 	})
 }
 
@@ -61,19 +66,60 @@ func (p Parent) Has(k *Key) bool {
 	return slices.ContainsFunc(p.DS, func(ds *dns.DS) bool { return Names(ds, &k.DNSKEY) })
 }
 
-// notReady names the servers of the parent that are silent, or whose records are not right yet.
-func (w *World) notReady(right func(Parent) bool) (names []string) {
-	if w.Parents == nil {
-		return []string{"the parent zone, which was not found"}
+// Ignore removes the servers with an address, if they are silent.
+func (w *World) Ignore(addr string) {
+	w.Servers = slices.DeleteFunc(w.Servers, func(s Server) bool { return s.Silent && s.Addr == addr })
+	w.Parents = slices.DeleteFunc(w.Parents, func(p Parent) bool { return p.Silent && p.Addr == addr })
+}
+
+// A readiness names the servers that a step waits for.
+type readiness struct{ wrong, silent []string }
+
+func (r readiness) all() bool { return r.wrong == nil && r.silent == nil }
+
+func (r readiness) String() string {
+	var parts []string
+	if r.wrong != nil {
+		parts = append(parts, "Not ready: "+strings.Join(r.wrong, ", ")+".")
 	}
+	if r.silent != nil {
+		parts = append(parts, "No answer from "+strings.Join(r.silent, ", ")+". If a server is gone for ever, add --ignore ADDRESS.")
+	}
+	return strings.Join(parts, " ")
+}
+
+func (r *readiness) add(name string, silent, right bool) {
+	if silent {
+		r.silent = append(r.silent, name)
+	} else if !right {
+		r.wrong = append(r.wrong, name)
+	}
+}
+
+func (w *World) parentsAre(right func(Parent) bool) (r readiness) {
+	r.add("the parent zone", len(w.Parents) == 0, true)
 	for _, p := range w.Parents {
-		if p.Silent {
-			names = append(names, p.Name+", which does not answer")
-		} else if !right(p) {
-			names = append(names, p.Name)
+		r.add(p.Name, p.Silent, right(p))
+	}
+	return r
+}
+
+func (w *World) serversAre(right func(Server) bool) (r readiness) {
+	r.add("the name servers", len(w.Servers) == 0, true)
+	for _, s := range w.Servers {
+		r.add(s.Name, s.Silent, right(s))
+	}
+	return r
+}
+
+// keyTTL returns for how long resolvers keep the DNSKEY records.
+func (w *World) keyTTL() (ttl time.Duration) {
+	for _, s := range w.Servers {
+		for _, key := range s.Keys {
+			ttl = max(ttl, time.Duration(key.Hdr.Ttl)*time.Second)
 		}
 	}
-	return names
+	return cmp.Or(ttl, MaxKeyTTL*time.Second)
 }
 
 // A change is a roll, or the end of signing, that has begun.
@@ -83,10 +129,10 @@ type change struct {
 }
 
 // underWay returns the change that has begun and not ended, nil if there is none.
-func underWay(keys []*Key, now time.Time) *change {
+func underWay(keys []*Key) *change {
 	var c change
 	for _, k := range keys {
-		if k.Passed(Delete, now) {
+		if k.IsRetired() {
 			continue
 		}
 		if k.has(replaced) || k.has(Unsign) {
@@ -103,22 +149,24 @@ func underWay(keys []*Key, now time.Time) *change {
 }
 
 // IsChanging tells if a roll, or the end of signing, has begun and not ended.
-func IsChanging(keys []*Key, now time.Time) bool { return underWay(keys, now) != nil }
+func IsChanging(keys []*Key) bool { return underWay(keys) != nil }
 
 // mayBegin returns an error if no change can begin.
-func mayBegin(keys []*Key, now time.Time) error {
-	if IsChanging(keys, now) {
+func mayBegin(keys []*Key) error {
+	if IsChanging(keys) {
 		return errors.New(`the last change of the keys has not ended. "nearcast keys next" continues it`)
 	}
-	if !slices.ContainsFunc(keys, func(k *Key) bool { return k.Signs(now) && k.IsPublished(now) }) {
-		return errors.New(`the zone has no key in use. "nearcast keygen dnssec" makes one`)
+	if !slices.ContainsFunc(keys, (*Key).IsInUse) {
+		return errNoKey
 	}
 	return nil
 }
 
+var errNoKey = errors.New(`the zone has no key in use. "nearcast keygen dnssec" makes one`)
+
 // BeginRoll lets a new key sign beside the others.
 func BeginRoll(keys []*Key, fresh *Key, now time.Time) error {
-	if err := mayBegin(keys, now); err != nil {
+	if err := mayBegin(keys); err != nil {
 		return err
 	}
 	replace(keys, fresh, now)
@@ -128,28 +176,34 @@ func BeginRoll(keys []*Key, fresh *Key, now time.Time) error {
 func replace(keys []*Key, fresh *Key, now time.Time) {
 	fresh.Times = map[Event]time.Time{Roll: now, Publish: now, Activate: now}
 	for _, k := range keys {
-		if !k.Passed(Delete, now) {
+		if !k.IsRetired() {
 			k.Times[replaced] = now
 		}
 	}
 }
 
-// BeginEmergency begins a roll for keys that a thief has. It replaces a change that is under way. If spare is set, resolvers have had the DS record of the new key for long.
-func BeginEmergency(keys []*Key, fresh *Key, spare bool, now time.Time) {
+// BeginEmergency begins a roll for keys that a thief has. It replaces a change that is under way. If the parent has the DS record of the new key already, it is a spare key, and
+// resolvers have had this record for long.
+func BeginEmergency(keys []*Key, fresh *Key, w *World, now time.Time) error {
+	if !slices.ContainsFunc(keys, (*Key).IsInUse) {
+		return errNoKey
+	}
 	replace(keys, fresh, now)
-	if delete(fresh.Times, Publish); spare {
+	delete(fresh.Times, Publish)
+	if fresh.Times[Emergency] = now; w.parentsAre(func(p Parent) bool { return p.Has(fresh) }).all() {
 		fresh.Times[parentReady] = now.Add(-Week)
 	}
 	for _, k := range keys {
-		if k.IsForParent(now) { // a parent that follows CDS would remove the new DS record
+		if k.IsForParent() { // a parent that follows CDS would remove the new DS record
 			k.Times[SyncDelete] = now
 		}
 	}
+	return nil
 }
 
 // SwitchNow ends the first part of an emergency roll without waiting. Resolvers reject answers until they have forgotten the old keys.
 func SwitchNow(keys []*Key, now time.Time) {
-	c := underWay(keys, now)
+	c := underWay(keys)
 	c.withdraw(now)
 	c.notes.Times[SyncPublish] = now
 }
@@ -168,11 +222,11 @@ func (c *change) withdraw(now time.Time) {
 
 // BeginUnsign asks the parent to remove the DS records. The zone stays signed until no resolver has them any more.
 func BeginUnsign(keys []*Key, now time.Time) error {
-	if err := mayBegin(keys, now); err != nil {
+	if err := mayBegin(keys); err != nil {
 		return err
 	}
 	for _, k := range keys {
-		if !k.Passed(Delete, now) {
+		if !k.IsRetired() {
 			k.Times[Unsign] = now
 			delete(k.Times, parentReady) // of an earlier roll
 		}
@@ -189,7 +243,7 @@ type Step struct {
 
 // Next takes the next step of a roll or of the end of signing, if that is safe. It changes the times of the keys, and the caller must save them.
 func Next(keys []*Key, w *World, now time.Time) Step {
-	c := underWay(keys, now)
+	c := underWay(keys)
 	if c == nil {
 		return Step{Text: "No change of the keys is under way.", Done: true}
 	}
@@ -205,45 +259,35 @@ func Next(keys []*Key, w *World, now time.Time) Step {
 }
 
 func (c *change) roll(w *World, now time.Time) Step {
-	fresh, keyTTL := c.notes, time.Duration(0)
-	var behind []string
-	for _, s := range w.Servers {
-		if s.Silent {
-			behind = append(behind, s.Name+", which does not answer")
-		} else if !s.SignsWith(fresh) || fresh.has(Publish) && !s.Publishes(fresh) {
-			behind = append(behind, s.Name)
-		}
-		for _, key := range s.Keys {
-			keyTTL = max(keyTTL, time.Duration(key.Hdr.Ttl)*time.Second)
-		}
+	fresh := c.notes
+	if fresh.has(Emergency) && fresh.has(Publish) && slices.ContainsFunc(c.old, (*Key).IsPublished) { // the last command saved only some files
+		c.withdraw(now)
 	}
-	if w.Servers == nil {
-		behind = []string{"the zone's name servers, which were not found"}
-	}
-	since := c.note(served, behind == nil, now)
-	if behind != nil {
-		return Step{Text: fmt.Sprintf("The roll waits until all name servers sign with the key %d. Copy the key folder to all directors. Not ready: %s.", fresh.Tag, strings.Join(behind, "; "))}
+	servers := w.serversAre(func(s Server) bool { return s.SignsWith(fresh) && s.Publishes(fresh) == fresh.IsPublished() })
+	since := c.note(served, servers, now)
+	if !servers.all() {
+		return Step{Text: fmt.Sprintf("The roll waits until all name servers sign with the key %d. Copy the key folder to all directors. %v", fresh.Tag, servers)}
 	}
 	if !fresh.has(Publish) {
 		return c.emergency(w, since, now)
 	}
 	if !fresh.has(SyncPublish) {
-		if end := since.Add(keyTTL); now.Before(end) {
+		if end := since.Add(w.keyTTL()); now.Before(end) {
 			return waitFor(end, "resolvers have the new key")
 		}
 		fresh.Times[SyncPublish] = now
 		for _, k := range c.old {
-			if k.IsForParent(now) {
+			if k.IsForParent() {
 				k.Times[SyncDelete] = now
 			}
 		}
 	}
-	behind = w.notReady(func(p Parent) bool { // a parent without DS records needs none
+	parents := w.parentsAre(func(p Parent) bool { // a parent without DS records needs none
 		return p.DS == nil || p.Has(fresh) && !slices.ContainsFunc(c.old, p.Has)
 	})
-	ready := c.note(parentReady, behind == nil, now)
-	if behind != nil {
-		return Step{DS: fresh.DS(), Text: fmt.Sprintf("The roll waits for the parent zone. Not ready: %s. Remove the old DS record there. It must have this one:", strings.Join(behind, "; "))}
+	ready := c.note(parentReady, parents, now)
+	if !parents.all() {
+		return Step{DS: fresh.DS(), Text: fmt.Sprintf("The roll waits for the parent zone. %v Put this DS record there, and remove the old one:", parents)}
 	}
 	if end := later(ready.Add(c.dsTTL()), since.Add(w.LongestTTL)); now.Before(end) {
 		return waitFor(end, "resolvers have forgotten the old DS record and the old signatures")
@@ -254,10 +298,10 @@ func (c *change) roll(w *World, now time.Time) Step {
 
 // emergency is the first part of an emergency roll. All name servers have signed with the new key since a time.
 func (c *change) emergency(w *World, since, now time.Time) Step {
-	behind := w.notReady(func(p Parent) bool { return p.DS == nil || p.Has(c.notes) })
-	ready := c.note(parentReady, behind == nil, now)
-	if behind != nil {
-		return Step{DS: c.notes.DS(), Text: fmt.Sprintf("The roll waits for the parent zone. Not ready: %s. Add this DS record there, and keep the old one for now:", strings.Join(behind, "; "))}
+	parents := w.parentsAre(func(p Parent) bool { return p.DS == nil || p.Has(c.notes) })
+	ready := c.note(parentReady, parents, now)
+	if !parents.all() {
+		return Step{DS: c.notes.DS(), Text: fmt.Sprintf("The roll waits for the parent zone. %v Add this DS record there, and keep the old one for now:", parents)}
 	}
 	if end := later(ready.Add(c.dsTTL()), since.Add(w.LongestTTL)); now.Before(end) {
 		return waitFor(end, "resolvers have the new DS record and the new signatures")
@@ -269,23 +313,23 @@ func (c *change) emergency(w *World, since, now time.Time) Step {
 func later(a, b time.Time) time.Time { return slices.MaxFunc([]time.Time{a, b}, time.Time.Compare) }
 
 func (c *change) unsign(w *World, now time.Time) Step {
-	behind := w.notReady(func(p Parent) bool { return p.DS == nil })
-	ready := c.note(parentReady, behind == nil, now)
-	if behind != nil {
-		return Step{Text: fmt.Sprintf("The zone stays signed until the parent zone has no DS record. Remove it there. Not ready: %s.", strings.Join(behind, "; "))}
+	parents := w.parentsAre(func(p Parent) bool { return p.DS == nil })
+	ready := c.note(parentReady, parents, now)
+	if !parents.all() {
+		return Step{Text: fmt.Sprintf("The zone stays signed until the parent zone has no DS record. Remove it there. %v", parents)}
 	}
-	if end := ready.Add(c.dsTTL()); now.Before(end) {
+	if end := ready.Add(c.dsTTL() + w.keyTTL()); now.Before(end) { // Unbound trusts a key for its own TTL, also after the DS record has expired
 		return waitFor(end, "resolvers have forgotten the DS record")
 	}
 	c.retire(now)
 	return Step{Text: "All keys are retired: with these files, directors do not sign the zone.", Done: true}
 }
 
-// note returns since when a condition holds. If it does not hold, the wait begins again.
-func (c *change) note(e Event, holds bool, now time.Time) time.Time {
-	if !holds {
+// note returns since when all servers have been ready. If one answers and is not ready, the wait begins again.
+func (c *change) note(e Event, r readiness, now time.Time) time.Time {
+	if r.wrong != nil {
 		delete(c.notes.Times, e)
-	} else if !c.notes.has(e) {
+	} else if r.all() && !c.notes.has(e) {
 		c.notes.Times[e] = now.Add(time.Second) // the files have whole seconds
 	}
 	return c.notes.Times[e]
@@ -297,9 +341,7 @@ func (c *change) dsTTL() time.Duration {
 
 func (c *change) retire(now time.Time) {
 	for _, k := range c.old {
-		if k.Times[Delete] = now; !k.Passed(Inactive, now) {
-			k.Times[Inactive] = now
-		}
+		k.Times[Delete] = now
 	}
 }
 

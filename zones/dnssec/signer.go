@@ -19,14 +19,12 @@ const Week = 7 * 24 * time.Hour
 // MaxKeyTTL is the longest TTL of DNSKEY, CDS and CDNSKEY records, in seconds. A roll waits for it.
 const MaxKeyTTL = 3600
 
-// A Signer signs the records of one zone, with the keys that are in use for some time. Any number of goroutines may use it.
+// A Signer signs the records of one zone, for one week. Any number of goroutines may use it.
 type Signer struct {
 	Zone string
 	Keys []*Key // all keys of the zone, also those that are not in use
 
-	from, until     time.Time // in this time, the week and the states of the keys do not change
 	week            time.Time // when it began
-	moment          time.Time // for the states of the keys
 	version         uint32
 	ofKeys, ofOther []*Key // sign DNSKEY, CDS and CDNSKEY; sign all other records
 	cache           *cache
@@ -38,76 +36,46 @@ func NewSigner(zone string, keys []*Key, now time.Time, previous *Signer) *Signe
 	sum := sha256.Sum256([]byte(zone))
 	first := time.Unix(0, 0).Add(time.Duration(binary.BigEndian.Uint32(sum[:])) % (Week / time.Hour) * time.Hour)
 	weeks := now.Sub(first) / Week
-	s := &Signer{Zone: zone, Keys: keys, moment: now, week: first.Add(weeks * Week), version: uint32(weeks), cache: &cache{}}
-	if s.from, s.until = s.week, s.week.Add(Week); previous != nil {
+	s := &Signer{Zone: zone, Keys: keys, week: first.Add(weeks * Week), version: uint32(weeks), cache: &cache{}}
+	if previous != nil && previous.week.Equal(s.week) {
 		s.cache = previous.cache
-		if !previous.week.Equal(s.week) { // the old signatures are of no use any more
-			s.cache = &cache{}
-			s.cache.made.Store(previous.Made())
-		}
+	} else if previous != nil {
+		s.cache.made.Store(previous.Made())
 	}
 	for _, k := range keys {
 		s.version++
 		for _, e := range changes {
-			if t := k.Times[e]; k.Passed(e, now) {
-				if s.version++; t.After(s.from) {
-					s.from = t
-				}
-			} else if k.has(e) && t.Before(s.until) {
-				s.until = t
+			if k.has(e) {
+				s.version++
 			}
 		}
-		// Is there a key of the other kind, KSK or ZSK, that does the other half of the work?
-		shares := slices.ContainsFunc(keys, func(o *Key) bool {
-			return o.IsEntry() != k.IsEntry() && o.DNSKEY.Algorithm == k.DNSKEY.Algorithm && o.Signs(now) && o.IsPublished(now)
+		// Is there a key of the other kind, KSK or ZSK, that does the other half of the work? A key from a roll neither gives nor takes work.
+		shares := !k.has(Roll) && slices.ContainsFunc(keys, func(o *Key) bool {
+			return o.IsEntry() != k.IsEntry() && o.DNSKEY.Algorithm == k.DNSKEY.Algorithm && o.Signs() && !o.has(Roll)
 		})
-		if k.Signs(now) && k.IsPublished(now) && (k.IsEntry() || !shares) {
+		if k.IsInUse() && (k.IsEntry() || !shares) {
 			s.ofKeys = append(s.ofKeys, k)
 		}
-		if k.Signs(now) && (!k.IsEntry() || !shares || k.has(Roll)) {
+		if k.Signs() && (!k.IsEntry() || !shares) {
 			s.ofOther = append(s.ofOther, k)
 		}
 	}
 	return s
 }
 
-// At returns the signer with the same keys for another moment. If the clock went back to before the keys were in use, they keep their states.
-func (s *Signer) At(now time.Time) *Signer {
-	if Check(s.Keys, now) == nil {
-		return NewSigner(s.Zone, s.Keys, now, s)
-	}
-	kept := *s
-	kept.from = now
-	return &kept
+// IsCurrent tells if the signer is for the week of a moment.
+func (s *Signer) IsCurrent(now time.Time) bool {
+	return !now.Before(s.week) && now.Before(s.week.Add(Week))
 }
-
-// IsCurrent tells if the signer is the right one for a moment.
-func (s *Signer) IsCurrent(now time.Time) bool { return !now.Before(s.from) && now.Before(s.until) }
 
 // Signs tells if the zone has signatures. It has none after all keys were retired. s can be nil.
 func (s *Signer) Signs() bool { return s != nil && s.ofKeys != nil }
-
-// Expires returns when the signatures end.
-func (s *Signer) Expires() time.Time { return s.week.Add(2 * Week) }
 
 // Version is a number that grows by one in each week, with each key, and with each event of a key. It is added to the zone's serial, so that secondaries get new signatures.
 func (s *Signer) Version() uint32 { return s.version }
 
 // Made returns how many signatures were computed for the zone, by this signer and those before it.
 func (s *Signer) Made() uint64 { return s.cache.made.Load() }
-
-// Follows tells if a key that signs the DNSKEY records in one signer signs in the other one, too. Otherwise the DS in the parent zone can fit only one of them.
-func (s *Signer) Follows(o *Signer) bool {
-	shares := func(a, b []*Key) bool {
-		return slices.ContainsFunc(a, func(k *Key) bool {
-			return slices.ContainsFunc(b, func(other *Key) bool { return k.DNSKEY.PublicKey == other.DNSKEY.PublicKey })
-		})
-	}
-	signing := func(s *Signer) []*Key {
-		return slices.DeleteFunc(slices.Clone(s.Keys), func(k *Key) bool { return !k.Signs(s.moment) })
-	}
-	return shares(s.ofKeys, signing(o)) || shares(o.ofKeys, signing(s))
-}
 
 // Records returns the DNSKEY, CDS and CDNSKEY records of the zone.
 func (s *Signer) Records(ttl uint32) (rrs []dns.RR) {
@@ -118,16 +86,16 @@ func (s *Signer) Records(ttl uint32) (rrs []dns.RR) {
 		key.Hdr, ds.Hdr = header(dns.TypeCDNSKEY), header(dns.TypeCDS)
 		rrs = append(rrs, &dns.CDNSKEY{DNSKEY: key}, &dns.CDS{DS: ds})
 	}
-	ends := slices.ContainsFunc(s.Keys, func(k *Key) bool { return k.IsPublished(s.moment) && k.Passed(Unsign, s.moment) })
+	ends := slices.ContainsFunc(s.Keys, func(k *Key) bool { return k.IsPublished() && k.has(Unsign) })
 	if ends {
 		forParent(dns.DNSKEY{Protocol: 3, PublicKey: "AA=="}, dns.DS{Digest: "00"}) // RFC 8078, section 4, with its errata
 	}
 	for _, k := range s.Keys {
-		if key := k.DNSKEY; k.IsPublished(s.moment) {
+		if key := k.DNSKEY; k.IsPublished() {
 			key.Hdr = header(dns.TypeDNSKEY)
 			rrs = append(rrs, &key)
 		}
-		if k.IsForParent(s.moment) && !ends {
+		if k.IsForParent() && !ends {
 			forParent(k.DNSKEY, *k.DS())
 		}
 	}
