@@ -69,7 +69,7 @@ func (js journals) update(before, after *zones.Set) (next journals, unseen []str
 			j = &journal{doubt: old.Serial()}
 		}
 		switch {
-		case z.Absent != "":
+		case z.Absent != "", z.Signer != nil && newer(z.Serial(), old.Serial()): // a director that is in another week can have other records under the same serial
 			j = j.without(old)
 		case newer(z.Serial(), old.Serial()):
 			j = j.with(old, z)

@@ -132,13 +132,13 @@ func (l *limiter) hash(source netip.Addr, c class) uint64 {
 	return maphash.Bytes(l.seed, b[:])
 }
 
-// limit returns the action for the reply of a class to the query v. size is the length of the reply if all fits.
+// limit returns the action for the reply of a class to the query v. size is the length of the reply without OPT, if all fits.
 func (b *BatchContext) limit(t Transport, v *query, source netip.Addr, c class, size int) action {
 	rate := b.Settings.rate
 	if b.Limiter == nil || t.isStream() || rate == 0 || v.validCookie || b.Settings.exempt.Contains(source) {
 		return send
 	}
-	if b.Limiter.allow(source, c, 1+max(min(size, v.limit(t))-1, 0)/limitUnit, rate, uint64(b.Now.UnixMicro())) {
+	if b.Limiter.allow(source, c, 1+max(min(size+v.optSize(nil), v.limit(t))-1, 0)/limitUnit, rate, uint64(b.Now.UnixMicro())) {
 		return send
 	}
 	a := drop

@@ -50,7 +50,7 @@ func newRequest(q []byte, source netip.Addr, t Transport, b *BatchContext, meter
 // size returns about how long the reply will be, in octets.
 func (req *request) size() int {
 	m := req.reply
-	m.Compress = true
+	m.Compress, m.Extra = true, slices.Concat(m.Extra, slices.Concat(req.extra...))
 	return m.Len()
 }
 

@@ -299,7 +299,7 @@ func TestSignedRepliesDoNotAllocate(t *testing.T) {
 func TestLimitCountsOctets(t *testing.T) {
 	b := buildSigned(t)
 	b.Limiter, b.Settings.slip = newLimiter(), 0
-	for query, least := range map[string]int{"gone A +do": 300, "ns1 A +do": 999, "aliasgone A +do": 300} {
+	for query, least := range map[string]int{"gone A +do": 300, "ns1 A +do": 999, "aliasgone A +do": 300, "hosts.up MX +do": 200} {
 		b.Now = b.Now.Add(time.Minute)
 		replies, octets, q := 0, 0, ask(t, query)
 		for range 2000 {

@@ -150,7 +150,6 @@ func TestSignedLife(t *testing.T) {
 		t.Logf("$ nearcast %s\n%s", strings.Join(args, " "), out)
 		return out
 	}
-	lastDS := func(out string) string { return regexp.MustCompile(`(?m)^.*\tDS\t.*\n`).FindString(out) }
 	copyKeys := func() {
 		for d := range signedDirectors {
 			n.copyKeys(d)
@@ -172,6 +171,13 @@ func TestSignedLife(t *testing.T) {
 	for i := range 4 {
 		n.setEndpoint("192.0.2.104", i%2 == 1)
 		n.waitStatus("192.0.2.104 up", i%2)
+		age()
+	}
+	phase.Store("a drain")
+	for _, order := range []string{"drain", "undrain"} {
+		if out, err := n.run(order, "eu-west", "--server", ourAdmin); err != nil {
+			t.Fatalf("%v\n%s", err, out)
+		}
 		age()
 	}
 	phase.Store("a director restarts")
@@ -202,7 +208,7 @@ func TestSignedLife(t *testing.T) {
 	keys("Not ready: ns2.geo.example.com (45.0.2.1).", "keys", "next")
 	keys("1 of 2", "keys", "status")
 	n.copyKeys(1)
-	ds := lastDS(keys("The roll waits for the parent zone", "keys", "next"))
+	ds := dsIn(keys("The roll waits for the parent zone", "keys", "next"))
 	copyKeys()
 	n.sameZone()
 	keys("The roll waits for the parent zone", "keys", "next")
@@ -212,16 +218,17 @@ func TestSignedLife(t *testing.T) {
 	n.sameZone()
 
 	phase.Store("emergency")
-	spare := runIn(t, n.dir, n.bin, "keygen", "dnssec", signedZone, "--out", "safe")
+	spare := dsIn(runIn(t, n.dir, n.bin, "keygen", "dnssec", signedZone, "--out", "safe"))
 	file, _ := filepath.Glob(filepath.Join(n.dir, "safe", "*.key"))
 	n.setDS(ds + spare)
 	age()
 	keys("unless this is your spare key", "check", "--delegation")
+	n.write(n.folder(1), "clock", fmt.Sprint(-6*86400))
 	keys("The emergency roll has begun", "keys", "roll", signedZone, "--emergency", "--spare", file[0])
 	copyKeys()
 	keys("takes the place of the old keys", "keys", "next")
 	copyKeys()
-	keys("remove the old one", "keys", "next")
+	keys("Then remove all DS", "keys", "next")
 	n.setDS(spare)
 	keys("The roll is done", "keys", "next")
 	copyKeys()

@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -88,7 +89,7 @@ alias CNAME www
 a.b.deep A 192.0.2.7
 www HTTPS 1 . alpn=h2 ipv4hint=0.0.0.0
 `, ttl))
-	ds := runIn(t, n.dir, bin, "keygen", "dnssec", signedZone, "--out", "keys")
+	ds := dsIn(runIn(t, n.dir, bin, "keygen", "dnssec", signedZone, "--out", "keys"))
 	key := strings.TrimSpace(runIn(t, n.dir, "dnssec-keygen", "-q", "-a", "13", "-f", "KSK", "."))
 	n.write(n.dir, "anchor", runIn(t, n.dir, "grep", "-v", "^;", key+".key"))
 	n.setDS(ds)
@@ -114,6 +115,9 @@ www HTTPS 1 . alpn=h2 ipv4hint=0.0.0.0
 	n.waitRegions(3)
 	return n
 }
+
+// dsIn returns the line with a DS record.
+func dsIn(text string) string { return regexp.MustCompile(`(?m)^.*\tDS\t.*\n`).FindString(text) }
 
 // setDS signs the root with these DS records of the zone. If the root runs, setDS waits until it has them.
 func (n *signedInternet) setDS(records string) {

@@ -89,7 +89,7 @@ func (s *Snapshot) compileAnswers(svc *zones.Service, f family, in *Input, known
 		out.network, out.class = r.network.Whole, c.class
 	}
 	for i, c := range c.classes {
-		out.choices[i] = s.newChoice(svc, c, f)
+		out.choices[i] = s.newChoice(svc, c, f, in.Previous)
 	}
 	return out
 }
@@ -108,8 +108,8 @@ func has(m zones.Member, f family) bool {
 	return false
 }
 
-// newChoice prepares the data that a pick from these groups needs.
-func (s *Snapshot) newChoice(svc *zones.Service, c priorityGroups, f family) choice {
+// newChoice prepares the data that a pick from these groups needs. previous can be nil.
+func (s *Snapshot) newChoice(svc *zones.Service, c priorityGroups, f family, previous *Snapshot) choice {
 	ch := choice{priorityGroups: c, period: periodOf(svc)}
 	if c.lastResort != nil {
 		ch.options = []option{{set: makeRecords(svc, *c.lastResort, &memberState{ttl: svc.TTL}, true, f)}}
@@ -129,7 +129,7 @@ func (s *Snapshot) newChoice(svc *zones.Service, c priorityGroups, f family) cho
 		ch.options[i] = option{s.Rankings.services[svc.Index].seeds[j], b.weight, c.admits(i, &b), s.recordsOf(svc, j, &b, c.failOpen, f)}
 	}
 	if len(c.members) > 1 {
-		ch.signed = s.signedSets(signedKey{svc, f, shortest, c.failOpen})
+		ch.signed = s.signedSets(svc, f, shortest, c.failOpen, previous)
 	}
 	if slices.ContainsFunc(ch.options, func(o option) bool { return o.set == nil }) {
 		ch.negative = denial(svc, shortest)
@@ -200,19 +200,28 @@ func (s *Snapshot) sharedRecords(svc *zones.Service, m zones.Member, b *memberSt
 	return s.shared[key]
 }
 
-// makeRecords returns one member's records of one family, nil if it has none. It uses only the endpoints in the best state.
-// If the service fails open, it uses all endpoints.
-func makeRecords(svc *zones.Service, m zones.Member, b *memberState, failOpen bool, f family) *zones.RRset {
+// usedEndpoints returns a bit for each endpoint that is in a member's answers for a family. These are the endpoints in the best state, or all if the service fails open.
+func usedEndpoints(m zones.Member, b *memberState, failOpen bool, f family) (used uint32) {
 	var states []health.State
 	for i, e := range endpoints(m) {
 		if e.family == f {
 			states = append(states, b.endpoints[i])
 		}
 	}
-	var rrs []dns.RR
-	owner := svc.Owner()
 	for i, e := range endpoints(m) {
 		if e.family == f && (failOpen || b.endpoints[i] == best(states)) {
+			used |= 1 << i
+		}
+	}
+	return used
+}
+
+// makeRecords returns one member's records of one family, nil if it has none.
+func makeRecords(svc *zones.Service, m zones.Member, b *memberState, failOpen bool, f family) *zones.RRset {
+	var rrs []dns.RR
+	owner, used := svc.Owner(), usedEndpoints(m, b, failOpen, f)
+	for i, e := range endpoints(m) {
+		if used&(1<<i) != 0 {
 			rrs = append(rrs, record(owner, b.ttl, e))
 		}
 	}

@@ -1,6 +1,7 @@
 package steer
 
 import (
+	"encoding/binary"
 	"fmt"
 	"slices"
 
@@ -25,10 +26,9 @@ type signedSets map[memberSet]*zones.RRset
 
 // A signedKey has all that decides a signedSets in one snapshot.
 type signedKey struct {
-	service  *zones.Service
-	family   family
-	ttl      uint32
-	failOpen bool
+	service *zones.Service
+	ttl     uint32
+	used    string // the result of usedEndpoints for each member
 }
 
 // Sign prepares the pick for a client that asks for signatures. If it has one region, its records are replaced by their signed form. The records of several regions have
@@ -100,15 +100,10 @@ func (s *Snapshot) signAhead(svc *zones.Service, f family, previous *Snapshot) {
 	if !svc.Zone.Signer.Signs() || !provides(svc, f) {
 		return
 	}
-	states, usual := s.members[svc.Index], signedKey{svc, f, svc.TTL, false}
 	for j := range svc.Members {
-		s.recordsOf(svc, uint16(j), &states[j], false, f)
+		s.recordsOf(svc, uint16(j), &s.members[svc.Index][j], false, f)
 	}
-	if previous != nil && previous.Rankings == s.Rankings {
-		if slices.EqualFunc(states, previous.members[svc.Index], func(a, b memberState) bool { return a.endpoints == b.endpoints }) {
-			s.signed[usual] = previous.signed[usual]
-		}
-	} else { // the signer keeps these signatures
+	if previous == nil || previous.Rankings != s.Rankings { // the signer keeps these signatures
 		for _, m := range svc.Members {
 			makeRecords(svc, m, &memberState{ttl: svc.TTL}, true, f)
 		}
@@ -117,34 +112,55 @@ func (s *Snapshot) signAhead(svc *zones.Service, f family, previous *Snapshot) {
 				makeRecords(svc, *last, &memberState{ttl: svc.TTL}, true, f)
 			}
 		}
-		s.signedSets(signedKey{svc, f, svc.TTL, true})
 	}
-	s.signedSets(usual)
+	s.signedSets(svc, f, svc.TTL, true, previous)
+	s.signedSets(svc, f, svc.TTL, false, previous)
 }
 
-// signedSets returns the signatures for the answers of a service with several regions, nil if it has none.
-func (s *Snapshot) signedSets(key signedKey) signedSets {
-	svc := key.service
-	together := s.Rankings.services[svc.Index].together
-	if s.signed[key] != nil || together == nil {
+// signedSets returns the signatures for the answers of a service with several regions, nil if it has none. previous can be nil.
+func (s *Snapshot) signedSets(svc *zones.Service, f family, ttl uint32, failOpen bool, previous *Snapshot) signedSets {
+	together, states := s.Rankings.services[svc.Index].together, s.members[svc.Index]
+	if together == nil {
+		return nil
+	}
+	var used []byte
+	for j, m := range svc.Members {
+		used = binary.BigEndian.AppendUint32(used, usedEndpoints(m, &states[j], failOpen, f))
+	}
+	key := signedKey{svc, ttl, string(used)}
+	if s.signed[key] == nil && previous != nil && previous.Rankings == s.Rankings {
+		s.signed[key] = previous.signed[key]
+	}
+	if s.signed[key] != nil {
 		return s.signed[key]
+	}
+	var usual signedSets // to copy them with a shorter TTL is faster than to look them up at the signer
+	if ttl != svc.TTL {
+		usual = s.signedSets(svc, f, svc.TTL, failOpen, previous)
 	}
 	records, all := map[uint16][]dns.RR{}, signedSets{}
 	for _, set := range together {
 		var rrs []dns.RR
-		for _, m := range set {
-			if m != 0 && records[m] == nil {
-				b := s.members[svc.Index][m-1]
-				b.ttl = key.ttl
-				records[m] = s.recordsOf(svc, m-1, &b, key.failOpen, key.family).RRs
+		if usual != nil {
+			for _, signature := range usual[set].RRs {
+				rrs = append(rrs, dns.Copy(signature))
+				rrs[len(rrs)-1].Header().Ttl = ttl
 			}
-			rrs = append(rrs, records[m]...)
+		} else {
+			for _, m := range set {
+				if m != 0 && records[m] == nil {
+					b := states[m-1]
+					b.ttl = ttl
+					records[m] = s.recordsOf(svc, m-1, &b, failOpen, f).RRs
+				}
+				rrs = append(rrs, records[m]...)
+			}
+			rrs = svc.Zone.Signer.Sign(rrs, ttl)
 		}
-		signatures, err := zones.NewRRset(svc.Zone.Signer.Sign(rrs, svc.TTL), svc.Owner(), "", svc.Zone.Name)
-		if err != nil {
+		var err error
+		if all[set], err = zones.NewRRset(rrs, svc.Owner(), "", svc.Zone.Name); err != nil {
 			panic(fmt.Sprintf("the signatures of %s do not pack: %v", svc.Name, err))
 		}
-		all[set] = signatures
 	}
 	s.signed[key] = all
 	return all

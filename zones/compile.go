@@ -214,6 +214,7 @@ func (d *draft) build(s *Set) {
 			return
 		}
 		switch above := d.hider(key, d.zones); {
+		case !slices.ContainsFunc(recs, func(r record) bool { return r.rr.Header().Rrtype != dns.TypeRRSIG }): // a signature that was left behind makes no name
 		case above == "":
 			d.records(s.node(key, d.zone), key, recs)
 		case d.zones[above] != nil && above != d.apex:

@@ -34,6 +34,7 @@ func (d *draft) addSignatures(s *Set) {
 			d.signNode(n, key)
 		}
 	}
+	d.entrySignatures()
 	soa := d.withSignatures(d.apex, []record{{rr: d.zone.Negative.RRs[0]}})
 	d.zone.Negative.Signed = d.pack(d.packer("", ""), soa)
 }
@@ -41,6 +42,25 @@ func (d *draft) addSignatures(s *Set) {
 // withSignatures returns the records of a name and type, followed by their signatures with the same TTL.
 func (d *draft) withSignatures(key string, set []record) []record {
 	return d.covered(set, d.find(key, dns.TypeRRSIG))
+}
+
+// entrySignatures returns the DNSKEY records, followed by the signatures that a DS record can lead to. The signature of a ZSK must not hide that the one of the KSK has expired.
+func (d *draft) entrySignatures() []record {
+	keys, sigs := d.find(d.apex, dns.TypeDNSKEY), d.find(d.apex, dns.TypeRRSIG)
+	if keys == nil {
+		return nil
+	}
+	entries := map[uint16]bool{}
+	for _, r := range keys {
+		if key, ok := r.rr.(*dns.DNSKEY); ok && key.Flags&dns.SEP != 0 {
+			entries[key.KeyTag()] = true
+		}
+	}
+	byEntries := slices.DeleteFunc(slices.Clone(sigs), func(r record) bool { sig, ok := r.rr.(*dns.RRSIG); return !ok || !entries[sig.KeyTag] })
+	if set := d.covered(keys, byEntries); len(set) > len(keys) {
+		return set
+	}
+	return d.covered(keys, sigs)
 }
 
 // covered returns a set, followed by those of others that are its signatures. It notes when the last of them ends.

@@ -89,6 +89,20 @@ func TestSignedZonesAreVerified(t *testing.T) {
 	}
 }
 
+// The signature of the KSK ends first. The one of the ZSK does not help resolvers.
+func TestExpiredKSK(t *testing.T) {
+	ksk, zsk := newSigner(t).Keys[0], newSigner(t).Keys[0]
+	zsk.DNSKEY.Flags = dns.ZONE
+	zsk.Tag = zsk.DNSKEY.KeyTag()
+	set, _ := loadExample(head+ksk.DNSKEY.String()+"\n", ZoneConfig{Signer: dnssec.NewSigner("example.", []*dnssec.Key{zsk}, time.Now(), nil)})
+	keys := set.Find(set.Zones[0].Wire).Node.RRset(dns.TypeDNSKEY).RRs
+	old := dnssec.NewSigner("example.", []*dnssec.Key{ksk}, time.Now().Add(-3*dnssec.Week), nil).Sign(keys, keys[0].Header().Ttl)
+	text, err := Text(append(set.Zones[0].Records, old...))
+	if _, problems := loadExample(text, ZoneConfig{Now: time.Now()}); err != nil || !strings.Contains(problems, "DNSKEY at example.: its signature is valid from") {
+		t.Errorf("%v, %q", err, problems)
+	}
+}
+
 // A director replaces the signatures and keys of another signer, and computes each signature only once.
 func TestSigningAgain(t *testing.T) {
 	theirs, _ := loadExample(signable, ZoneConfig{Signer: newSigner(t)})

@@ -46,7 +46,7 @@ func (d *draft) verifySignatures(links map[string][]record, now time.Time) bool 
 	for _, key := range keys {
 		byTag[key.KeyTag()] = append(byTag[key.KeyTag()], key)
 	}
-	var all [][]record
+	all := [][]record{d.entrySignatures()}
 	for _, key := range slices.Sorted(maps.Keys(d.names)) {
 		for set := range sets(d.names[key]) {
 			if t := set[0].rr.Header().Rrtype; d.isOwn(key, t) && t != dns.TypeNSEC {

@@ -44,7 +44,7 @@ func (s *keySurvey) flags(cmd *cobra.Command) {
 	cmd.Flags().StringVarP(&s.path, "config", "c", "nearcast.yaml", configHelp)
 	cmd.Flags().StringVar(&s.resolver, "resolver", "", "the resolver that finds the parent zone, ADDRESS or ADDRESS:PORT (default: those in "+resolvConf+")")
 	cmd.Flags().Uint16Var(&s.port, "port", 53, "the port of all name servers, for a test network")
-	cmd.Flags().StringSliceVar(&s.also, "also", nil, "more addresses to ask. With anycast, list an address of its own for each director")
+	cmd.Flags().StringSliceVar(&s.also, "also", nil, "more addresses to ask. With anycast, list the unicast address of each director")
 	cmd.Flags().StringSliceVar(&s.ignore, "ignore", nil, "do not wait for these addresses if they do not answer, because their servers are gone")
 }
 
@@ -139,7 +139,7 @@ func (z surveyed) printStep(w io.Writer, step dnssec.Step) {
 		fmt.Fprintf(w, "The folder %s has changed. Copy it to all directors now.\n", z.path)
 	}
 	if !step.Done {
-		fmt.Fprintf(w, "Then run: nearcast keys next %s\n", name)
+		fmt.Fprintf(w, "After that, run: nearcast keys next %s\n", name)
 	}
 }
 
@@ -167,30 +167,35 @@ func (z surveyed) printStatus(w io.Writer) {
 	name := strings.TrimSuffix(z.zone, ".")
 	fmt.Fprintf(w, "%s: keys in %s\n", name, z.path)
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(table, "  KEY\tALGORITHM\tFLAGS\tSTATE\tAT NAME SERVERS\tDS AT THE PARENT")
+	fmt.Fprintln(table, "  KEY TAG\tALGORITHM\tSTATE\tNAME SERVERS WITH THE KEY\tPARENT SERVERS WITH ITS DS")
 	for _, k := range z.keys {
 		servers := len(slices.DeleteFunc(slices.Clone(z.world.Servers), func(s dnssec.Server) bool { return !s.Publishes(k) }))
 		parents := len(slices.DeleteFunc(slices.Clone(z.world.Parents), func(p dnssec.Parent) bool { return !p.Has(k) }))
-		fmt.Fprintf(table, "  %d\t%s\t%d\t%s\t%d of %d\t%d of %d\n", k.Tag, dns.AlgorithmToString[k.DNSKEY.Algorithm], k.DNSKEY.Flags, k.State(), servers, len(z.world.Servers), parents, len(z.world.Parents))
+		fmt.Fprintf(table, "  %d\t%s\t%s\t%d of %d\t%d of %d\n", k.Tag, dns.AlgorithmToString[k.DNSKEY.Algorithm], k.State(), servers, len(z.world.Servers), parents, len(z.world.Parents))
 	}
 	table.Flush()
+	published := slices.DeleteFunc(slices.Clone(z.keys), func(k *dnssec.Key) bool { return !k.IsPublished() })
 	for _, s := range z.world.Servers {
 		if s.Silent {
 			fmt.Fprintf(w, "warning: %s does not answer\n", s.Name)
-		} else if slices.ContainsFunc(z.keys, func(k *dnssec.Key) bool { return s.Publishes(k) != k.IsPublished() }) {
-			fmt.Fprintf(w, "warning: %s has other keys than this folder. Copy the folder to all directors\n", s.Name)
+		} else if len(s.Keys) != len(published) || slices.ContainsFunc(published, func(k *dnssec.Key) bool { return !s.Publishes(k) }) {
+			fmt.Fprintf(w, "warning: %s has other keys than this folder. All directors need the newest folder, and no other keys of this zone\n", s.Name)
 		}
 	}
 	for _, p := range z.world.Parents {
 		if p.Silent {
 			fmt.Fprintf(w, "warning: the parent's server %s does not answer\n", p.Name)
+		} else if p.DS == nil && len(published) > 0 && !dnssec.IsChanging(z.keys) {
+			fmt.Fprintf(w, "%s has no DS record, so resolvers do not check the signatures. \"nearcast check --delegation\" prints the record\n", p.Name)
+		} else if p.DS != nil && !slices.ContainsFunc(published, p.Has) {
+			fmt.Fprintf(w, "warning: the DS record at %s fits none of these keys. Users can get errors now. Run: nearcast check --delegation\n", p.Name)
 		}
 	}
 	if z.world.Parents == nil {
 		fmt.Fprintln(w, "warning: the parent zone was not found. Name a resolver that works with --resolver")
 	}
 	if dnssec.IsChanging(z.keys) {
-		fmt.Fprintf(w, "A change of the keys is under way. To continue it, run: nearcast keys next %s\n", name)
+		fmt.Fprintf(w, "A change of the keys is in progress. To continue it, run: nearcast keys next %s\n", name)
 	}
 }
 

@@ -121,7 +121,7 @@ If the folder has a key of the zone already, the command only prints its DS reco
 			}
 			now := time.Now()
 			if slices.ContainsFunc(f.keys, func(k *dnssec.Key) bool { return !k.IsRetired() }) {
-				cmd.PrintErrf("%s has a key of this zone, so no new key was made. This is its DS record:\n", out)
+				cmd.PrintErrf("The folder %q already has a key for this zone, so no new key was made. This is its DS record:\n", out)
 			} else {
 				k, err := dnssec.Generate(f.zone, f.keys)
 				if err != nil {
@@ -131,6 +131,8 @@ If the folder has a key of the zone already, the command only prints its DS reco
 				if err := f.save(); err != nil {
 					return err
 				}
+				cmd.PrintErrf("Made the key %d for %s in the folder %q. Do not add its DS record to the parent zone yet. First, all directors must sign: \"nearcast check --delegation\" shows this.\n",
+					k.Tag, strings.TrimSuffix(f.zone, "."), out)
 			}
 			f.printDS(cmd.OutOrStdout())
 			return nil
@@ -147,7 +149,7 @@ func newKeysImport() *cobra.Command {
 	var algorithm uint8
 	cmd := &cobra.Command{
 		Use:   "import ZONE FILE...",
-		Short: "Take over the keys of BIND, PowerDNS or Knot DNS",
+		Short: "Import keys from BIND, PowerDNS or Knot DNS",
 		Long: `Copy the keys of another server into a folder for zones[].dnssec.keys. With the same keys, the DS record in the parent zone stays valid. The command prints the
 DS record. It must be the one that the parent zone has.
 
@@ -155,7 +157,8 @@ DS record. It must be the one that the parent zone has.
   PowerDNS  a file with the output of "pdnsutil export-zone-key ZONE ID"
   Knot DNS  the .pem files of the zone, from the folder keys/keys
 
-The files of PowerDNS and Knot DNS do not say if a key is a ZSK. Name such files with --zsk. Each key keeps the state that it has now, and planned changes are dropped.`,
+The files of PowerDNS and Knot DNS do not say if a key is a ZSK. A ZSK is a second key that signs the records, and has no DS record. Name its file with --zsk.
+Import all keys of the zone at once. Dates for future changes of keys are not imported.`,
 		Example: "  nearcast keys import geo.example.com /var/cache/bind/Kgeo.example.com.*.key --out keys\n  nearcast keys import geo.example.com ksk.pem --zsk zsk.pem --out keys",
 		Args:    cobra.MinimumNArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -192,7 +195,7 @@ The files of PowerDNS and Knot DNS do not say if a key is a ZSK. Name such files
 		},
 	}
 	cmd.Flags().StringVar(&out, "out", "", "the folder for the key files; it is made if it is missing")
-	cmd.Flags().StringArrayVar(&zsks, "zsk", nil, "a file with a ZSK: a key with the flags 256")
+	cmd.Flags().StringArrayVar(&zsks, "zsk", nil, "the file with the ZSK, if the zone has one")
 	cmd.Flags().Uint8Var(&algorithm, "algorithm", dns.RSASHA256, "the algorithm of RSA keys in .pem files: 5, 7, 8 or 10")
 	cobra.CheckErr(cmd.MarkFlagRequired("out"))
 	return cmd

@@ -133,6 +133,7 @@ func (s source) load(prev *loaded) (*loaded, error) {
 		}
 	}
 	if l.Set != nil {
+		l.checkInnerZones(d)
 		l.plan.Endpoints, l.plan.Announces = planEndpoints(l.targets()), len(l.Set.Subtrees) > 0
 		l.plan.FailbackAfter = map[string]time.Duration{}
 		for _, svc := range l.Set.Services {

@@ -59,7 +59,7 @@ func (l *loaded) loadZoneKeys(prev *loaded, report zones.Reporter) {
 			if keys == nil && folder.Files(zone, "") == nil {
 				accepted += fmt.Sprintf(". Only for the first key, run: nearcast keygen dnssec %s --out %s", z.Name, folder.Path)
 			}
-			report(keyOf("zones", i)+".dnssec.keys", z.DNSSEC.Keys+": "+err.Error(), accepted)
+			report(keyOf("zones", i)+".dnssec.keys", fmt.Sprintf("the folder %q: %v", z.DNSSEC.Keys, err), accepted)
 			continue
 		}
 		l.zoneConfigs[i].Signer = dnssec.NewSigner(zone, keys, now, before[zone])
@@ -119,7 +119,7 @@ func describeKeys(keys []*dnssec.Key) string {
 
 // breaksTrust returns an error if the DS record in a parent zone cannot fit both configurations. Validating resolvers would then reject all answers, for a day or two.
 func (l *loaded) breaksTrust(next *loaded) error {
-	const force = "If the parent zone has had no DS record for two days, restart this director instead"
+	const force = "Did you remove the DS record from the parent zone more than two days ago? Then the change is safe: restart this director"
 	var errs []error
 	for _, old := range l.Set.Zones[:l.own] {
 		i := next.position(old.Name)
@@ -135,6 +135,22 @@ func (l *loaded) breaksTrust(next *loaded) error {
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// checkInnerZones reports zones that are inside a signed zone, but not delegated there. The signed zone would prove that they do not exist. If its primaries must repair it, this is a warning.
+func (l *loaded) checkInnerZones(d *document) {
+	for i, z := range l.Set.Zones[:l.own] {
+		outer := z.Above.Zone
+		if outer == nil || !outer.IsSigned() || z.Above.Kind == zones.Referral || z.Catalog {
+			continue
+		}
+		why := fmt.Sprintf("NS records for it in the signed zone %s. Without them, validating resolvers reject its answers", strings.TrimSuffix(outer.Name, "."))
+		if key := keyOf("zones", i) + ".name"; l.zoneConfigs[outer.Index].Fed {
+			d.warn(key, "this zone needs "+why)
+		} else {
+			d.report(key, l.Zones[i].Name, "a zone with "+why)
+		}
+	}
 }
 
 // warnOfSigning warns if a secondary could serve a zone after its signatures have ended.

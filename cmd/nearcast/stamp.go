@@ -51,7 +51,12 @@ func stampFiles(files []string) string {
 			fmt.Fprintf(&b, "%s: %v\n", f, err)
 			continue
 		}
-		fmt.Fprintf(&b, "%s: %d %d\n", f, info.Size(), info.ModTime().UnixNano())
+		size := info.Size()
+		if info.IsDir() { // a copy program can keep the time of a folder, although it adds a file
+			entries, _ := os.ReadDir(f) // the reload reports the error
+			size = int64(len(entries))
+		}
+		fmt.Fprintf(&b, "%s: %d %d\n", f, size, info.ModTime().UnixNano())
 	}
 	return b.String()
 }

@@ -118,16 +118,19 @@ func (k *check) judgeKeys() {
 		k.judgeMix(known)
 	}
 	for _, p := range k.parents {
+		lacks := slices.ContainsFunc(wanted, func(ds *dns.DS) bool { return !slices.Contains(p.ds, ds.KeyTag) })
 		switch {
 		case !p.dsKnown || known == nil:
 		case p.ds != nil:
 			k.judgeDS(p, known, len(unsigned) == len(known))
-		case wanted != nil && !k.Missing:
-			k.add(Warning, "The zone is signed, but the parent zone has no DS record, so resolvers do not validate it. Add the DS record below.")
+			k.dsDiffers = k.dsDiffers || lacks || len(wanted) == 0
+		case lacks && !k.Missing:
+			k.add(Warning, "The zone is signed, but the parent zone has no DS record, so resolvers do not check the signatures. Add the DS record below.")
+			k.dsDiffers = true
 		case len(unsigned) > 0 && len(unsigned) < len(known):
-			k.add(Warning, "Only some name servers have valid signatures, but not %s. Add no DS record until all have the same keys.", list(unsigned))
-		case allSign && known[0].keys.forParent() != nil && wanted == nil:
-			k.add(Warning, "The name servers sign with different keys. Add no DS record until all have the same key folder.")
+			k.add(Warning, "There are no valid signatures at %s. Add no DS record until all name servers sign with the same key.", list(unsigned))
+		case allSign && known[0].keys.forParent() != nil && len(wanted) == 0:
+			k.add(Fault, "The name servers sign with different keys, so add no DS record. Delete the key folder on all directors but one, copy its folder to them, and restart them.")
 		}
 	}
 }

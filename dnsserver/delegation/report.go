@@ -38,7 +38,8 @@ type Report struct {
 	Records    []dns.RR      // for the parent zone
 	World      *dnssec.World // the keys and the DS records that the servers have
 
-	rows [][]string // one for each address of a server
+	dsDiffers bool       // the parent zone has other DS records than the zone asks for
+	rows      [][]string // one for each address of a server
 }
 
 // Good tells if the zone is delegated, and has no faults.
@@ -96,7 +97,7 @@ func (r *Report) Print(w io.Writer) {
 	}
 	if r.Records != nil {
 		text := "%s needs these records:\n"
-		if r.Good() {
+		if r.Good() && !r.dsDiffers {
 			text = "%s needs no change. The zone asks for these records:\n"
 		}
 		fmt.Fprintf(w, text, strings.TrimSpace("The parent zone "+shown(r.Parent)))

@@ -124,7 +124,7 @@ func TestRoll(t *testing.T) {
 		{0, false, keys[1:], "forgotten", "2 2 new"},
 		{25 * time.Hour, false, keys[1:], "forgotten", "2 2 new"},
 		{48 * time.Hour, false, keys[1:], "The roll is done", "1 1 new"},
-		{Week, false, keys[1:], "No change", "1 1 new"},
+		{Week, false, keys[1:], "no change", "1 1 new"},
 	} {
 		now = now.Add(c.after)
 		other := keys
@@ -168,7 +168,7 @@ func TestEmergency(t *testing.T) {
 		{Week, keys, "Wait until", old},
 		{25 * time.Hour, keys, "takes the place", fresh},
 		{0, keys, "Wait until", fresh},
-		{2 * time.Hour, keys, "remove the old one", fresh},
+		{2 * time.Hour, keys, "Then remove all DS", fresh},
 		{0, keys[1:], "Wait until", fresh},
 		{Week, keys[1:], "The roll is done", fresh},
 	} {
@@ -232,7 +232,7 @@ func TestBadKeys(t *testing.T) {
 		"another key than its name":       {other.PublicText(), other.PrivateText()},
 		"Delete is no time":               {"; Delete: tomorrow\n" + k.PublicText(), k.PrivateText()},
 		".private is missing":             {k.PublicText(), ""},
-		"no key of the zone is in use":    {"; Created: 20200101000000\n" + k.PublicText(), k.PrivateText()},
+		"it has no key in use":            {"; Created: 20200101000000\n" + k.PublicText(), k.PrivateText()},
 		"a time in the future (Inactive)": {"; Inactive: 20300101000000 (Tue Jan  1)\n" + k.PublicText(), k.PrivateText()},
 	} {
 		dir := t.TempDir()

@@ -250,7 +250,7 @@ func Check(keys []*Key, now time.Time) error {
 	}
 	ended := slices.ContainsFunc(keys, func(k *Key) bool { return k.has(Unsign) }) && !slices.ContainsFunc(keys, func(k *Key) bool { return !k.IsRetired() })
 	if !ended && !slices.ContainsFunc(keys, (*Key).IsInUse) {
-		return errors.New("no key of the zone is in use")
+		return errors.New("it has no key in use for this zone")
 	}
 	return nil
 }

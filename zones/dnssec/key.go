@@ -136,6 +136,8 @@ func (k *Key) IsForParent() bool {
 // State says in words what the key does.
 func (k *Key) State() string {
 	switch published, signs := k.IsPublished(), k.Signs(); {
+	case published && signs && k.has(replaced):
+		return "in use, until the roll ends"
 	case published && signs:
 		return "in use"
 	case published:

@@ -245,7 +245,7 @@ type Step struct {
 func Next(keys []*Key, w *World, now time.Time) Step {
 	c := underWay(keys)
 	if c == nil {
-		return Step{Text: "No change of the keys is under way.", Done: true}
+		return Step{Text: "This key folder has no change in progress.", Done: true}
 	}
 	for _, p := range w.Parents {
 		for _, ds := range p.DS {
@@ -287,13 +287,13 @@ func (c *change) roll(w *World, now time.Time) Step {
 	})
 	ready := c.note(parentReady, parents, now)
 	if !parents.all() {
-		return Step{DS: fresh.DS(), Text: fmt.Sprintf("The roll waits for the parent zone. %v Put this DS record there, and remove the old one:", parents)}
+		return Step{DS: fresh.DS(), Text: fmt.Sprintf("The roll waits for the parent zone. %v Add the DS record below to it, if it is missing. Then remove all DS records with the key tag %s.", parents, c.oldTags())}
 	}
 	if end := later(ready.Add(c.dsTTL()), since.Add(w.LongestTTL)); now.Before(end) {
 		return waitFor(end, "resolvers have forgotten the old DS record and the old signatures")
 	}
 	c.retire(now)
-	return Step{Text: fmt.Sprintf("The roll is done: only the key %d signs.", fresh.Tag), Done: true}
+	return Step{Text: fmt.Sprintf("The roll is done: only the key %d signs. After the copy, you can delete the .private files of other keys on each director.", fresh.Tag), Done: true}
 }
 
 // emergency is the first part of an emergency roll. All name servers have signed with the new key since a time.
@@ -322,7 +322,7 @@ func (c *change) unsign(w *World, now time.Time) Step {
 		return waitFor(end, "resolvers have forgotten the DS record")
 	}
 	c.retire(now)
-	return Step{Text: "All keys are retired: with these files, directors do not sign the zone.", Done: true}
+	return Step{Text: `All keys are retired. With this folder, the directors stop signing. After that, you can remove "dnssec" from the zone.`, Done: true}
 }
 
 // note returns since when all servers have been ready. If one answers and is not ready, the wait begins again.
@@ -333,6 +333,17 @@ func (c *change) note(e Event, r readiness, now time.Time) time.Time {
 		c.notes.Times[e] = now.Add(time.Second) // the files have whole seconds
 	}
 	return c.notes.Times[e]
+}
+
+// oldTags lists the old keys that can have DS records.
+func (c *change) oldTags() string {
+	var tags []string
+	for _, k := range c.old {
+		if k.IsEntry() || !slices.ContainsFunc(c.old, (*Key).IsEntry) {
+			tags = append(tags, fmt.Sprint(k.Tag))
+		}
+	}
+	return strings.Join(tags, " or ")
 }
 
 func (c *change) dsTTL() time.Duration {
@@ -346,5 +357,5 @@ func (c *change) retire(now time.Time) {
 }
 
 func waitFor(end time.Time, what string) Step {
-	return Step{Text: fmt.Sprintf("Wait until %s UTC. Then %s.", end.UTC().Format(time.DateTime), what)}
+	return Step{Text: fmt.Sprintf("Wait until %s UTC, so that %s.", end.UTC().Format(time.DateTime), what)}
 }
