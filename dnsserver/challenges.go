@@ -63,11 +63,8 @@ func (c *Challenges) End() {
 	c.compile()
 }
 
-// follow signs the challenges for a new version of the zones. c can be nil.
-func (c *Challenges) follow(set *zones.Set) {
-	if c == nil {
-		return
-	}
+// Follow signs the challenges for a new version of the zones, with their announced names.
+func (c *Challenges) Follow(set *zones.Set) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.zones = set
@@ -118,8 +115,8 @@ func (c *Challenges) current() *challengeNames {
 
 // match returns the match for a query, from its match in the zones. Records of the zone come first. A name above a challenge exists only if it would be missing: resolvers
 // that ask for one label after the other stop at NXDOMAIN (RFC 8020). The overlay is for the proofs in a signed zone, and can be nil.
-func (c *challengeNames) match(name []byte, qtype uint16, m zones.Match, s *Settings) (zones.Match, *zones.Overlay) {
-	if m.Zone == nil || s.challenges[m.Zone.Name] == nil {
+func (c *challengeNames) match(name []byte, qtype uint16, m zones.Match, b *BatchContext) (zones.Match, *zones.Overlay) {
+	if m.Zone == nil || b.Settings.challenges[m.Zone.Name] == nil {
 		return m, nil
 	}
 	if c.ended && m.IsVacant() && bytes.HasPrefix(name, []byte("\x0f_acme-challenge")) {
@@ -128,7 +125,7 @@ func (c *challengeNames) match(name []byte, qtype uint16, m zones.Match, s *Sett
 	if m.Zone.IsSigned() {
 		o := c.signed[m.Zone.Name]
 		if o != nil {
-			m = o.Match(name, qtype, m)
+			m = o.Match(b.Snapshot.Set, name, qtype, m)
 		}
 		return m, o
 	}

@@ -40,7 +40,7 @@ func (r *result) resolve(b *BatchContext, name []byte, v *query, source netip.Ad
 	}
 	var overlay *zones.Overlay
 	if b.challenges != nil {
-		m, overlay = b.challenges.match(name, v.qtype, m, b.Settings)
+		m, overlay = b.challenges.match(name, v.qtype, m, b)
 	}
 	r.zone, r.aa, r.signed = m.Zone, true, v.do && m.Zone != nil && m.Zone.IsSigned()
 	switch m.Kind {
@@ -69,9 +69,9 @@ func (r *result) resolve(b *BatchContext, name []byte, v *query, source netip.Ad
 	switch {
 	case !r.signed:
 	case r.denies():
-		r.authority, r.proof = r.authority.For(true), m.Zone.Deny(name, m, overlay)
+		r.authority, r.proof = r.authority.For(true), b.Snapshot.Set.Deny(name, m, overlay)
 	case m.Kind == zones.Wildcard:
-		r.proof = m.Zone.ProveWildcard(name, m, overlay)
+		r.proof = b.Snapshot.Set.ProveWildcard(name, m, overlay)
 	}
 }
 

@@ -145,9 +145,6 @@ func Listen(o Options) (*Server, error) {
 		return nil, errors.Join(fmt.Errorf("sockets of the process before this one: %w", err), s.Close())
 	}
 	s.pulse = pulse{every: o.Watchdog / beats, tell: o.Alive, alive: map[*net.UDPConn]bool{}, all: len(s.udp)}
-	if o.Challenges != nil {
-		o.Challenges.follow(o.Snapshot().Set)
-	}
 	return s, nil
 }
 
@@ -157,7 +154,6 @@ func (s *Server) Reloaded(before, after *zones.Set) {
 	settings := s.settings()
 	next, unseen := s.journals.Load().update(before, after)
 	s.journals.Store(&next)
-	s.o.Challenges.follow(after)
 	for _, zone := range unseen {
 		if settings.transfers[zone].isUsed() {
 			s.o.Log.Warn("the zone changed and its serial is not newer: secondaries will not see it", "zone", zone)

@@ -12,6 +12,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/nearcast/nearcast/healthmesh/health"
+	"github.com/nearcast/nearcast/steer"
 	"github.com/nearcast/nearcast/zones"
 	"github.com/nearcast/nearcast/zones/dnssec"
 )
@@ -27,15 +28,41 @@ func buildSigned(t testing.TB, challenges ...string) *BatchContext {
 			t.Fatal(err)
 		}
 		c.DNSSEC.Keys, c.Signer = "keys", dnssec.NewSigner(c.Name+".", []*dnssec.Key{key}, time.Unix(noon, 0), nil)
+		if c.Name == "geo.example.com" {
+			for _, under := range []string{"@", "inner.k8s"} {
+				c.Announced = append(c.Announced, zones.AnnouncedConfig{Under: under, Addresses: []string{"192.0.2.0/24", "2001:db8::/32"}})
+			}
+			c.Announced = append(c.Announced, zones.AnnouncedConfig{Under: "lb", CNAMEs: []string{"example.net"}})
+		}
 	})
+	us, eu := set.Gate("us"), set.Gate("eu")
+	for _, name := range someAnnounced {
+		targets := []string{"192.0.2.200", "2001:db8::200"}
+		if strings.HasSuffix(name, ".lb.") {
+			targets = []string{"lb.example.net"}
+		}
+		for i, g := range []*zones.Gate{us, eu} {
+			if name == "only4." {
+				targets = targets[:2-i]
+			}
+			if _, ok := g.Admit(zones.Announcement{Name: name + "geo.example.com", Targets: targets}); !ok {
+				t.Fatal(g.Problems)
+			}
+		}
+	}
+	with, problems := set.With([]*zones.Gate{us, eu})
+	if len(problems) != 1 || !strings.Contains(problems[0], "only4") {
+		t.Fatal(problems)
+	}
 	b := buildFrom(t, set, table())
+	b.Snapshot = steer.Build(steer.Input{Generation: 2, Rankings: b.Snapshot.Rankings.WithAnnounced(with, nil), View: b.View()})
 	var c Challenges
 	var texts []health.Challenge
 	for _, name := range slices.Sorted(slices.Values(challenges)) {
 		texts = append(texts, health.Challenge{Name: challengeLabel + name + "geo.example.com.", Text: "token"})
 	}
 	c.Set(texts)
-	c.follow(set)
+	c.Follow(b.Snapshot.Set)
 	b.challenges, b.Settings.challenges = c.current(), map[string][]*key{"geo.example.com.": {{}}}
 	return b
 }
@@ -177,8 +204,11 @@ func (v *validator) check(m *dns.Msg) error {
 	return nil
 }
 
+// someAnnounced are new names, one behind a delegation in the chain, names that have other records or none, names below a wildcard, and a wildcard above another subtree.
+var someAnnounced = []string{"shop.", "shop2.", "child0.", "info.", "b.deep.", "a.b.wild.", "own.apps.", "*.k8s.", "one.k8s.", "x.lb.", "only4.", "zzzz."}
+
 // someChallenges are below a service, a wildcard's parent, a name from a wildcard, an empty name, names that do not exist, and at the apex.
-var someChallenges = []string{"www.", "apps.", "shop.apps.", "b.deep.", "new.", "a.b.newer.", "zzz.", ""}
+var someChallenges = []string{"www.", "apps.", "shop.apps.", "b.deep.", "new.", "a.b.newer.", "zzz.", "shop.", ""}
 
 // checkSigned asks with DO, on the fast way and on the slow one. Each reply must be valid.
 func checkSigned(t *testing.T, b *BatchContext, v *validator, name string, qtype uint16, source netip.Addr) *dns.Msg {
@@ -215,7 +245,7 @@ func TestSignedRepliesAreValid(t *testing.T) {
 			}
 		}
 	}
-	for _, name := range someChallenges {
+	for _, name := range slices.Concat(someChallenges, someAnnounced, []string{"inner.k8s.", "k8s.", "b.wild."}) {
 		name += "geo.example.com."
 		names = append(names, name, "x."+name, challengeLabel+name, "x."+challengeLabel+name, "_b."+name)
 	}
@@ -240,6 +270,11 @@ func TestSignedRepliesAreValid(t *testing.T) {
 	}
 	for _, name := range someChallenges {
 		if q := (dns.Question{Name: challengeLabel + name + "geo.example.com.", Qtype: dns.TypeTXT, Qclass: dns.ClassINET}); !exist[q] {
+			t.Errorf("%s is not served", q.Name)
+		}
+	}
+	for _, name := range someAnnounced {
+		if q := (dns.Question{Name: name + "geo.example.com.", Qtype: dns.TypeA, Qclass: dns.ClassINET}); !exist[q] && name != "x.lb." {
 			t.Errorf("%s is not served", q.Name)
 		}
 	}

@@ -44,6 +44,10 @@ var signedQuestions = []struct {
 	{"www", dns.TypeA, "NOERROR secure 192.0.2.10."},
 	{"pair", dns.TypeA, "NOERROR secure 192.0.2.10."},
 	{"alias", dns.TypeA, "NOERROR secure 192.0.2.10."},
+	{"sho.k8s", dns.TypeA, "NXDOMAIN secure"},
+	{"shop.k8s", dns.TypeAAAA, "NOERROR secure"},
+	{"shop.k8s", dns.TypeA, "NOERROR secure 192.0.2.10."},
+	{"x.preview.k8s", dns.TypeA, "NOERROR secure 192.0.2.10."},
 	{"y.apps", dns.TypeA, "NOERROR secure 192.0.2.10."},
 }
 
@@ -76,8 +80,9 @@ func TestValidators(t *testing.T) {
 		return ok
 	})
 	clients := drawClients(rand.New(rand.NewPCG(1, 2)), clientCount)
-	own, made := n.regions(clients, "www."+signedZone), n.signatures(0)
-	for _, v := range n.startValidators() {
+	own, validators := n.regions(clients, "www."+signedZone), n.startValidators()
+	made := n.signatures(0)
+	for _, v := range validators {
 		for _, wrong := range n.wrongAnswers(v, someClient, false) {
 			t.Error(wrong)
 		}
@@ -172,6 +177,15 @@ func TestSignedLife(t *testing.T) {
 		n.setEndpoint("192.0.2.104", i%2 == 1)
 		n.waitStatus("192.0.2.104 up", i%2)
 		age()
+	}
+	phase.Store("a new announced name")
+	n.announce(1, "shop", "*.preview", "shoe")
+	n.waitServed("shoe")
+	age()
+	for _, v := range validators {
+		if got := n.resolve(v, someClient, "shoe.k8s", dns.TypeA); got != "NOERROR secure 192.0.2.102" {
+			t.Errorf("%s: the new name: %s", v.name, got)
+		}
 	}
 	phase.Store("a drain")
 	for _, order := range []string{"drain", "undrain"} {

@@ -44,6 +44,7 @@ zones:
     dnssec: {keys: keys}
     transfer: {allow: [0.0.0.0/0]}
     challenges: {keys: [acme]}
+    announced: [{under: k8s, addresses: [192.0.2.0/24], ttl: TTL, min_ttl: 1}]
     services:
       - name: www
         ttl: TTL
@@ -109,11 +110,37 @@ www HTTPS 1 . alpn=h2 ipv4hint=0.0.0.0
 		n.startDirector(d)
 	}
 	for i, region := range []string{"us-east", "eu-west", "ap-south"} {
-		cmd := n.command(bin, "agent", "-c", filepath.Join(n.dir, "nearcast.yaml"), "--region", region, "--mesh", fmt.Sprint("127.0.0.1:", 7010+i))
+		n.announce(i, "shop", "*.preview")
+		cmd := n.command(bin, "agent", "-c", filepath.Join(n.dir, "nearcast.yaml"), "--announce", filepath.Join(n.dir, fmt.Sprint("names-", i)), "--region", region, "--mesh", fmt.Sprint("127.0.0.1:", 7010+i))
 		startCommand(t, region, cmd, nil, nil)
 	}
 	n.waitRegions(3)
+	for _, d := range signedDirectors {
+		n.until("all lists have arrived", func() bool {
+			out, _ := n.run("explain", "shop.k8s."+signedZone, "--client", someClient.String(), "--server", d.String()+":8053")
+			return strings.Contains(out, "us-east") && strings.Contains(out, "eu-west") && strings.Contains(out, "ap-south")
+		})
+	}
 	return n
+}
+
+// announce makes a region announce names below k8s.
+func (n *signedInternet) announce(region int, names ...string) {
+	text := ""
+	for _, name := range names {
+		text += fmt.Sprintf("- {name: '%s.k8s.geo.example.com', addresses: [192.0.2.10%d]}\n", name, region+1)
+	}
+	n.write(n.dir, fmt.Sprint("names-", region), text)
+}
+
+// waitServed waits until both directors have a name below k8s.
+func (n *signedInternet) waitServed(name string) {
+	n.t.Helper()
+	for _, d := range signedDirectors {
+		n.until(name+" is served", func() bool {
+			return address(n.ask(someClient, d, new(dns.Msg).SetQuestion(name+".k8s."+signedZone, dns.TypeA))) != ""
+		})
+	}
 }
 
 // dsIn returns the line with a DS record.
@@ -194,7 +221,14 @@ func (n *signedInternet) waitStatus(text string, times int) {
 
 func (n *signedInternet) waitRegions(working int) {
 	n.t.Helper()
-	n.waitStatus("checks succeed", working)
+	for _, d := range signedDirectors {
+		n.until(fmt.Sprintf("%v has %d regions that work", d, working), func() bool {
+			out, _ := n.run("status", "--server", d.String()+":8053")
+			_, www, _ := strings.Cut(out, "service www.")
+			www, _, _ = strings.Cut(www, "\n\n")
+			return strings.Count(www, " up (") == working
+		})
+	}
 }
 
 // signatures returns how many signatures a director has made.

@@ -9,7 +9,7 @@ import (
 	"text/template"
 )
 
-// worldConfig is the configuration of all nodes of a world. The checks have their default settings. The zone is signed, unless it has announced names.
+// worldConfig is the configuration of all nodes of a world. The checks have their default settings. The zone is signed, except in worlds whose agents only connect outwards. So the same faults run with and without signatures.
 const worldConfig = `
 listen: {}
 geo: {database: ../geo.mmdb}

@@ -190,7 +190,7 @@ type recordsKey struct {
 
 // sharedRecords calls makeRecords. Announced services share the result, because thousands of them can have the same addresses.
 func (s *Snapshot) sharedRecords(svc *zones.Service, m zones.Member, b *memberState, f family) *zones.RRset {
-	if svc.Subtree == nil {
+	if svc.Subtree == nil || svc.Zone.Signer.Signs() {
 		return makeRecords(svc, m, b, false, f)
 	}
 	key := recordsKey{svc.Zone, strings.Join(m.Endpoints(), " "), b.endpoints, b.ttl, f}

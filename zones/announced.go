@@ -74,9 +74,9 @@ func (s *Service) HealthName() string {
 	return s.Name
 }
 
-// Owner returns the name that the records of the service are packed for. An announced service has many names, so it has the wildcard of its zone.
+// Owner returns the name that the records of the service are packed for. An announced service has many names, so it has the wildcard of its zone. In a signed zone, it has one name.
 func (s *Service) Owner() string {
-	if s.Subtree != nil {
+	if s.Subtree != nil && !s.Zone.Signer.Signs() {
 		return "*." + strings.TrimPrefix(s.Zone.Name, ".")
 	}
 	return s.Name

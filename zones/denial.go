@@ -1,6 +1,7 @@
 package zones
 
 import (
+	"cmp"
 	"crypto/sha1"
 
 	"github.com/miekg/dns"
@@ -22,6 +23,15 @@ type link struct {
 	key string // see chain.key
 	set *RRset // the record and its signatures, packed for any name in the zone
 }
+
+// owner returns the name of a link in wire format.
+func (l link) owner() string {
+	name, _ := wireName(l.set.RRs[0].Header().Name) // it was packed
+	return name
+}
+
+// chainOf returns the chain of a zone, with the announced names of the set.
+func (s *Set) chainOf(z *Zone) *chain { return cmp.Or(s.chains[z], z.chain) }
 
 // maxIterations is the most extra rounds of the hash of NSEC3. Each query for a missing name costs three hashes. Most validators ignore zones with more (RFC 9276).
 const maxIterations = 150
@@ -109,8 +119,12 @@ func (z *Zone) IsSigned() bool { return z.chain != nil }
 
 // Deny returns the proof that a name or a type does not exist in a signed zone (RFC 4035, section 3.1.3; RFC 5155, section 7.2). m is the match of the name.
 // o can be nil. Deny does not allocate.
-func (z *Zone) Deny(name []byte, m Match, o *Overlay) (p Proof) {
-	c, changed := z.chain, o.linksOf(z)
+func (s *Set) Deny(name []byte, m Match, o *Overlay) Proof {
+	c := s.chainOf(m.Zone)
+	return c.deny(name, m, o.linksOf(c))
+}
+
+func (c *chain) deny(name []byte, m Match, changed []link) (p Proof) {
 	exists, encloser := m.Kind != Wildcard && m.Kind != Missing, m.Encloser
 	if exists || !c.hashed {
 		set, matches := c.find(name, changed)
@@ -158,11 +172,12 @@ func nextCloser(name []byte, encloser int) []byte {
 }
 
 // ProveWildcard returns the proof that the wildcard of m may answer for a name in a signed zone: no nearer name exists. o can be nil. It does not allocate.
-func (z *Zone) ProveWildcard(name []byte, m Match, o *Overlay) Proof {
-	if z.chain.hashed {
+func (s *Set) ProveWildcard(name []byte, m Match, o *Overlay) Proof {
+	c := s.chainOf(m.Zone)
+	if c.hashed {
 		name = nextCloser(name, m.Encloser)
 	}
-	set, _ := z.chain.find(name, o.linksOf(z))
+	set, _ := c.find(name, o.linksOf(c))
 	return Proof{set}
 }
 

@@ -37,7 +37,6 @@ func Load(dir string, regions []RegionConfig, zones []ZoneConfig, report Reporte
 	for i, d := range l.drafts {
 		l.services(i, d, zones[i].Services)
 		l.subtrees(i, d, zones[i].Announced)
-		l.checkSignable(i, d, &zones[i])
 	}
 	l.checkWaits()
 	for d := range l.whole {
@@ -96,6 +95,9 @@ func (l *loader) zone(i int, c *ZoneConfig) {
 	}
 	z := &Zone{Index: i, Name: textName(wire), Wire: []byte(wire), Catalog: c.Catalog, Signer: c.Signer}
 	z.empty = &Node{Zone: z}
+	if c.Catalog && c.DNSSEC.Keys != "" {
+		l.report(key+".dnssec.keys", c.DNSSEC.Keys, "no dnssec in a catalog, because no resolver asks for it")
+	}
 	l.zones[wire] = z
 	d := &draft{zone: z, apex: wire, names: map[string][]record{}, zones: l.zones, fed: c.Fed, signs: c.DNSSEC.Keys != "" && (c.Signer == nil || c.Signer.Signs())}
 	d.problem = func(file string, line int, found, accepted string) {

@@ -42,20 +42,6 @@ func (d *draft) forSigning(recs []record) []record {
 	return all
 }
 
-// checkSignable reports the settings that a zone cannot have if the director signs it. d can be nil.
-func (l *loader) checkSignable(zone int, d *draft, c *ZoneConfig) {
-	if d == nil || !d.signs {
-		return
-	}
-	key := fmt.Sprintf("zones[%d]", zone)
-	if len(c.Announced) > 0 {
-		l.report(key+".announced", c.Announced[0].Under, "no announced names in a zone with dnssec. Give them a zone of their own without dnssec, and delegate it")
-	}
-	if c.Catalog {
-		l.report(key+".dnssec.keys", c.DNSSEC.Keys, "no dnssec in a catalog, because no resolver asks for it")
-	}
-}
-
 // checkFamilies reports a service in a signed zone that gives only some clients addresses of a family. The proof that the others get none would hold for all clients.
 func (l *loader) checkFamilies(key string, s *Service) {
 	if len(s.Members) == 0 {

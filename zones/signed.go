@@ -109,7 +109,7 @@ func (d *draft) signCut(c *Cut, key string) {
 		ds := d.withSignatures(key, d.find(key, dns.TypeDS))
 		authority, c.DS.Signed = append(authority, ds...), d.pack(d.packer("", c.Name), ds)
 	} else {
-		for _, set := range d.zone.Deny([]byte(key), Match{Kind: Referral}, nil) {
+		for _, set := range d.zone.chain.deny([]byte(key), Match{Kind: Referral}, nil) {
 			for i := 0; set != nil && i < len(set.RRs); i++ {
 				authority = append(authority, record{rr: set.RRs[i]})
 			}

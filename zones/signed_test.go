@@ -130,7 +130,6 @@ func TestWhatCannotBeSigned(t *testing.T) {
 	for want, c := range map[string]ZoneConfig{
 		"regions[1].addresses: [192.0.2.2 2001:db8::2]: only IPv4": {Services: []ServiceConfig{{Name: "www", Regions: []MemberConfig{four, both}}}},
 		"last_resort.addresses: [192.0.2.1]: IPv4 and IPv6":        {Services: []ServiceConfig{{Name: "www", Regions: []MemberConfig{both}, LastResort: &LastResortConfig{Addresses: four.Addresses}}}},
-		"no announced names": {Announced: []AnnouncedConfig{{Under: "apps", Addresses: four.Addresses}}},
 	} {
 		c.Signer = newSigner(t)
 		if _, problems := loadExample(signable, c); !strings.Contains(problems, want) {

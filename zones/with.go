@@ -14,7 +14,7 @@ import (
 )
 
 // With returns the set with the names that the gates have admitted. The gates must be from s, at most one for each region. Names with the same regions, endpoints and
-// settings share one service. So thousands of names behind the same load balancers cost as much as one.
+// settings share one service. So thousands of names behind the same load balancers cost as much as one. In a signed zone, each name has its own service, because it has its own signatures.
 //
 // The zones stay the same, with their serials. So transfers do not have these names.
 func (s *Set) With(gates []*Gate) (with *Set, problems []string) {
@@ -36,6 +36,7 @@ func (s *Set) With(gates []*Gate) (with *Set, problems []string) {
 	services := map[key]*Service{}
 	var parts []*announcedName // by position in the members of the template; nil for a region that does not announce the name
 	var encoded []byte
+	added := map[*Zone][]addition{}
 	for _, name := range slices.SortedFunc(maps.Keys(names), wildcardsFirst) {
 		t := names[name].subtree
 		if t.Template.Zone.Absent != "" {
@@ -49,6 +50,16 @@ func (s *Set) With(gates []*Gate) (with *Set, problems []string) {
 			}
 			parts, encoded = append(parts, n), n.encode(encoded)
 		}
+		z := t.Template.Zone
+		if z.Signer.Signs() {
+			if !t.keepCommonFamilies(parts) {
+				problems = append(problems, fmt.Sprintf("%q does not get all of its addresses. In a signed zone, all regions and each last_resort need the same kinds: IPv4, IPv6, or both", name[:len(name)-1]))
+			}
+			if !slices.ContainsFunc(parts, func(n *announcedName) bool { return n != nil }) {
+				continue
+			}
+			encoded = append(encoded, name...)
+		}
 		svc := services[key{t, string(encoded)}]
 		if svc == nil {
 			var agree bool
@@ -59,8 +70,13 @@ func (s *Set) With(gates []*Gate) (with *Set, problems []string) {
 			services[key{t, string(encoded)}], with.Services = svc, append(with.Services, svc)
 		}
 		svc.Names = append(svc.Names, name)
-		with.addName(s, names[name].wire, svc)
+		if z.Signer.Signs() {
+			added[z] = append(added[z], with.addSignedName(s, names[name].wire, svc)...)
+		} else {
+			with.addName(s, names[name].wire, svc)
+		}
 	}
+	with.addToChains(s, added)
 	for _, svc := range with.Services[len(s.Services):] {
 		slices.Sort(svc.Names)
 		svc.Name = svc.Names[0]
@@ -99,6 +115,82 @@ func (s *Set) addName(base *Set, key string, svc *Service) {
 	default:
 		n.Sets, n.Service = cover.Node.Sets, cover.Node.Service
 	}
+}
+
+// addSignedName is addName for a signed zone. Here, a name hides a wildcard as in a zone file, because validators insist on it. It returns what the chain needs.
+func (s *Set) addSignedName(base *Set, key string, svc *Service) []addition {
+	z := svc.Zone
+	s.ownNode(base, key, z).Service = svc
+	added := []addition{{place{z.chain.keyOf(key), key}, svc.Members[0].types()}}
+	for _, t := range s.Subtrees { // see stopAtSubtrees
+		if !isWildcard(key) || t == svc.Subtree {
+			continue
+		}
+		if m := s.Find([]byte(t.wire)); m.Kind == Wildcard && m.Node == s.names[key] {
+			s.ownNode(base, t.wire, z)
+			added = append(added, addition{place: place{z.chain.keyOf(t.wire), t.wire}})
+		}
+	}
+	return added
+}
+
+// addToChains makes the chains of signed zones with announced names.
+func (s *Set) addToChains(base *Set, added map[*Zone][]addition) {
+	s.chains = map[*Zone]*chain{}
+	for z, names := range added {
+		changed := z.relink(z.chain, names)
+		s.chains[z] = z.chain.withLinks(changed)
+		for _, l := range changed {
+			if key := l.owner(); s.names[key] != nil && s.names[key].Zone == z { // otherwise it is the apex of another zone
+				s.ownNode(base, key, z).setLink(l)
+			}
+		}
+	}
+}
+
+// keepCommonFamilies removes from the parts of a name the addresses of a family that not all clients could get. If the regions have no family in common, it removes regions, and
+// prefers IPv4. It returns false if it removed anything.
+func (t *Subtree) keepCommonFamilies(parts []*announcedName) (unchanged bool) {
+	if t.Template.CNAME {
+		return true
+	}
+	familyOf := func(address string) uint16 {
+		if strings.Contains(address, ":") {
+			return dns.TypeAAAA
+		}
+		return dns.TypeA
+	}
+	lastResorts := []*Member{t.Template.LastResort}
+	for _, r := range t.Template.Rules {
+		lastResorts = append(lastResorts, r.LastResort)
+	}
+	var some, all []uint16 // the families of some regions, and of all
+	for _, f := range addressTypes {
+		has := func(n *announcedName) bool {
+			return n != nil && slices.ContainsFunc(n.endpoints, func(e string) bool { return familyOf(e) == f })
+		}
+		if !slices.ContainsFunc(parts, has) || slices.ContainsFunc(lastResorts, func(m *Member) bool { return m != nil && !slices.Contains(m.types(), f) }) {
+			continue
+		}
+		if some = append(some, f); !slices.ContainsFunc(parts, func(n *announcedName) bool { return n != nil && !has(n) }) {
+			all = append(all, f)
+		}
+	}
+	if all == nil {
+		all = some[:min(len(some), 1)]
+	}
+	unchanged = true
+	for i, n := range parts {
+		if n == nil {
+			continue
+		}
+		kept := *n
+		kept.endpoints = slices.DeleteFunc(slices.Clone(n.endpoints), func(e string) bool { return !slices.Contains(all, familyOf(e)) })
+		if parts[i], unchanged = &kept, unchanged && len(kept.endpoints) == len(n.endpoints); len(kept.endpoints) == 0 {
+			parts[i] = nil
+		}
+	}
+	return unchanged
 }
 
 // stopAtSubtrees keeps an announced wildcard out of smaller subtrees. They can belong to other regions.

@@ -22,6 +22,7 @@ type Set struct {
 	Regions  []Region         // in the configuration's order
 	Subtrees []*Subtree       // where agents may announce names: see With
 	names    map[string]*Node // by name in wire format, lower case
+	chains   map[*Zone]*chain // of signed zones with announced names
 	labels   int              // the most labels of any name in names; deeper names are cut to it
 }
 

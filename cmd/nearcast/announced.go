@@ -166,6 +166,7 @@ func (d *director) serve(ctx context.Context, config *loaded, base *steer.Rankin
 	if err := d.keeper.Reload(ctx, rankings); err != nil {
 		return err
 	}
+	d.challenges.Follow(rankings.Set)
 	if !next.hasSamePlan(d.announced) {
 		d.mesh.Adopt(next.plan())
 	}

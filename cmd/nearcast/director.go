@@ -172,6 +172,7 @@ func (d *director) startKeeper() {
 	d.base = d.loaded.rankings()
 	rankings, status := d.announced.rankings(d.base, nil)
 	d.keeper = steer.NewKeeper(rankings, d.mesh, d.log)
+	d.challenges.Follow(rankings.Set)
 	d.showAnnounced(status)
 }
 
