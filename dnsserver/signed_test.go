@@ -44,14 +44,19 @@ func buildSigned(t testing.TB, challenges ...string) *BatchContext {
 		for i, g := range []*zones.Gate{us, eu} {
 			if name == "only4." {
 				targets = targets[:2-i]
+			} else if name == "not6." {
+				targets = targets[i:]
 			}
 			if _, ok := g.Admit(zones.Announcement{Name: name + "geo.example.com", Targets: targets}); !ok {
 				t.Fatal(g.Problems)
 			}
 		}
 	}
+	if _, ok := us.Admit(zones.Announcement{Name: "a.shop.apps.geo.example.com", Targets: []string{"192.0.2.200"}}); ok {
+		t.Fatal("an agent can take shop.apps away from its wildcard")
+	}
 	with, problems := set.With([]*zones.Gate{us, eu})
-	if len(problems) != 1 || !strings.Contains(problems[0], "only4") {
+	if len(problems) != 2 || !strings.Contains(problems[1], "only4") {
 		t.Fatal(problems)
 	}
 	b := buildFrom(t, set, table())
@@ -205,7 +210,7 @@ func (v *validator) check(m *dns.Msg) error {
 }
 
 // someAnnounced are new names, one behind a delegation in the chain, names that have other records or none, names below a wildcard, and a wildcard above another subtree.
-var someAnnounced = []string{"shop.", "shop2.", "child0.", "info.", "b.deep.", "a.b.wild.", "own.apps.", "*.k8s.", "one.k8s.", "x.lb.", "only4.", "zzzz."}
+var someAnnounced = []string{"shop.", "shop2.", "child0.", "info.", "b.deep.", "b.wild.", "own.apps.", "*.k8s.", "one.k8s.", "x.lb.", "only4.", "not6.", "zzzz."}
 
 // someChallenges are below a service, a wildcard's parent, a name from a wildcard, an empty name, names that do not exist, and at the apex.
 var someChallenges = []string{"www.", "apps.", "shop.apps.", "b.deep.", "new.", "a.b.newer.", "zzz.", "shop.", ""}
@@ -245,7 +250,7 @@ func TestSignedRepliesAreValid(t *testing.T) {
 			}
 		}
 	}
-	for _, name := range slices.Concat(someChallenges, someAnnounced, []string{"inner.k8s.", "k8s.", "b.wild."}) {
+	for _, name := range slices.Concat(someChallenges, someAnnounced, []string{"inner.k8s.", "k8s."}) {
 		name += "geo.example.com."
 		names = append(names, name, "x."+name, challengeLabel+name, "x."+challengeLabel+name, "_b."+name)
 	}

@@ -106,8 +106,11 @@ func (g *Gate) newName(a Announcement) (n *announcedName, why string) {
 	case !slices.ContainsFunc(t.Template.Members, func(m Member) bool { return m.Region == g.region }):
 		return nil, "announced[].regions does not list this region"
 	}
-	if m := g.set.Find([]byte(wire)); m.Kind == Exact && m.Node.Service != nil {
+	switch m := g.set.Find([]byte(wire)); {
+	case m.Kind == Exact && m.Node.Service != nil:
 		return nil, "the configuration has a service with this name"
+	case m.Kind == Wildcard && t.signed && wire[m.Encloser:] != parent(wire):
+		return nil, fmt.Sprintf("in a signed zone, it would take the names above it away from the wildcard %s", m.Node.Name)
 	}
 	if accepted, found := g.set.collision(wire, t.Template.Zone, t.Template.CNAME); found != 0 {
 		return nil, fmt.Sprintf("the zone file already has %s records for it. Delete them there, or announce another name", dns.Type(found))

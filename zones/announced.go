@@ -58,6 +58,7 @@ type Subtree struct {
 	Template *Service
 
 	wire           string // of Under
+	signed         bool   // directors sign its zone
 	networks       []netip.Prefix
 	domains        []string // absolute, lower case
 	maxNames       int
@@ -129,7 +130,7 @@ func (l *loader) subtrees(zone int, d *draft, configs []AnnouncedConfig) {
 		case slices.ContainsFunc(l.set.Subtrees, func(o *Subtree) bool { return o.wire == wire }):
 			l.report(key+".under", c.Under, "each name once")
 		default:
-			t.wire, t.Under = wire, textName(wire)
+			t.wire, t.Under, t.signed = wire, textName(wire), d.signs
 			t.Template.Name, t.Template.Zone = "announced:"+t.Under, d.zone // no configured service can have this name
 			l.set.Subtrees = append(l.set.Subtrees, t)
 		}

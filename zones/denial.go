@@ -88,7 +88,7 @@ func before(links []link, key []byte) int {
 	return lo - 1
 }
 
-// find returns the record of a name, or else the one that covers the name. changed are links that replace or follow those of the chain.
+// find returns the record of a name, or else the one that covers the name. The links in changed have priority.
 func (c *chain) find(name []byte, changed []link) (set *RRset, matches bool) {
 	var room [maxKey]byte
 	key := c.key(&room, name)
@@ -114,7 +114,7 @@ func (p *Proof) add(set *RRset) {
 	}
 }
 
-// IsSigned tells if the zone has signatures, its own or those of the director.
+// IsSigned tells if the zone has signatures. They can come from its file, or from the director.
 func (z *Zone) IsSigned() bool { return z.chain != nil }
 
 // Deny returns the proof that a name or a type does not exist in a signed zone (RFC 4035, section 3.1.3; RFC 5155, section 7.2). m is the match of the name.

@@ -9,7 +9,7 @@ import (
 type Overlay struct {
 	chain *chain           // that it changes
 	texts map[string]*Node // the names with records
-	names map[string]*Node // those of them that are in the chain, and the new names above them
+	names map[string]*Node // the names in the chain, and the new names above them
 	links []link           // the new and the changed ones, sorted
 }
 

@@ -54,13 +54,13 @@ func (n *Node) setLink(l link) {
 		return
 	}
 	nsec, signatures := z.mustPack(rrs[:1], n.Name), n.RRset(dns.TypeRRSIG)
-	if nsec.Signed = z.mustPack(rrs, n.Name); signatures == nil {
+	if nsec.Signed = z.mustPack(rrs, n.Name); signatures == nil || coveredType(signatures.RRs[0]) == dns.TypeNSEC {
 		signatures = z.mustPack(rrs[1:], n.Name)
 	}
 	n.Sets = append(slices.DeleteFunc(slices.Clone(n.Sets), func(s *RRset) bool { return isProof(s.Type) }), nsec, signatures)
 }
 
-// withProof returns the delegation with another proof that it has no DS. It leaves out optional addresses.
+// withProof returns the delegation with another proof that it has no DS.
 func (c *Cut) withProof(z *Zone, proof []dns.RR) *Cut {
 	k, err := newPacker("", c.Name, z.Name)
 	if err != nil || c.DS != nil {
@@ -72,6 +72,11 @@ func (c *Cut) withProof(z *Zone, proof []dns.RR) *Cut {
 	}
 	if err != nil {
 		return c // its records fill a whole message
+	}
+	for _, addresses := range c.Signed.Beside {
+		if set, err := k.RRset(addresses.RRs); err == nil {
+			signed.Beside = append(signed.Beside, set)
+		}
 	}
 	next.Signed = signed
 	return &next

@@ -9,7 +9,7 @@ import (
 )
 
 // forSigning returns the records of a zone file as the director needs them. If it has keys for the zone, it raises the serial, and replaces the signatures and keys of another signer.
-// DNSKEY records in a file without signatures stay: a move between two signers needs them. CDS and CDNSKEY records in such a file replace those of the director.
+// DNSKEY records in a file without signatures stay: a move between two signers needs them. If such a file has CDS or CDNSKEY records, the director adds none.
 func (d *draft) forSigning(recs []record) []record {
 	signed := slices.ContainsFunc(recs, func(r record) bool { return isProof(r.rr.Header().Rrtype) })
 	signer := d.zone.Signer

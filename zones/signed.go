@@ -63,7 +63,7 @@ func (d *draft) entrySignatures() []record {
 	return d.covered(keys, sigs)
 }
 
-// covered returns a set, followed by those of others that are its signatures. It notes when the last of them ends.
+// covered returns a set, followed by its signatures. It finds them in others. It notes when the last of them ends.
 func (d *draft) covered(set, others []record) []record {
 	h, all := set[0].rr.Header(), slices.Clone(set)
 	var ends time.Time

@@ -138,7 +138,7 @@ func (d *draft) verifyChain(c *chain, links map[string][]record) bool {
 			continue
 		}
 		r, insecure := d.names[name][0], slices.Equal(types, []uint16{dns.TypeNS})
-		// Below the highest name that is left out, nothing needs a link, and validators look at no link.
+		// Validators look only at the highest name that is left out.
 		for at := name; at == name || c.hashed && d.names[at] == nil; at = parent(at) {
 			leftOut := insecure && c.hashed && links[c.keyOf(at)] == nil && links[c.keyOf(parent(at))] == nil
 			if !leftOut && !check(r, at, d.typesAt(at), insecure) {

@@ -148,8 +148,8 @@ func (s *Set) addToChains(base *Set, added map[*Zone][]addition) {
 	}
 }
 
-// keepCommonFamilies removes from the parts of a name the addresses of a family that not all clients could get. If the regions have no family in common, it removes regions, and
-// prefers IPv4. It returns false if it removed anything.
+// keepCommonFamilies removes from the parts of a name the addresses of a family that not all clients could get. Most clients need IPv4. So if any region has it, regions
+// without it are removed. It returns false if it removed anything.
 func (t *Subtree) keepCommonFamilies(parts []*announcedName) (unchanged bool) {
 	if t.Template.CNAME {
 		return true
@@ -164,20 +164,17 @@ func (t *Subtree) keepCommonFamilies(parts []*announcedName) (unchanged bool) {
 	for _, r := range t.Template.Rules {
 		lastResorts = append(lastResorts, r.LastResort)
 	}
-	var some, all []uint16 // the families of some regions, and of all
+	has := func(n *announcedName, f uint16) bool {
+		return n != nil && slices.ContainsFunc(n.endpoints, func(e string) bool { return familyOf(e) == f })
+	}
+	var all []uint16 // the families that stay; the regions with the first one stay
 	for _, f := range addressTypes {
-		has := func(n *announcedName) bool {
-			return n != nil && slices.ContainsFunc(n.endpoints, func(e string) bool { return familyOf(e) == f })
-		}
-		if !slices.ContainsFunc(parts, has) || slices.ContainsFunc(lastResorts, func(m *Member) bool { return m != nil && !slices.Contains(m.types(), f) }) {
-			continue
-		}
-		if some = append(some, f); !slices.ContainsFunc(parts, func(n *announcedName) bool { return n != nil && !has(n) }) {
+		offered := slices.ContainsFunc(parts, func(n *announcedName) bool { return has(n, f) })
+		lacks := slices.ContainsFunc(lastResorts, func(m *Member) bool { return m != nil && !slices.Contains(m.types(), f) }) ||
+			all != nil && slices.ContainsFunc(parts, func(n *announcedName) bool { return has(n, all[0]) && !has(n, f) })
+		if offered && !lacks {
 			all = append(all, f)
 		}
-	}
-	if all == nil {
-		all = some[:min(len(some), 1)]
 	}
 	unchanged = true
 	for i, n := range parts {
@@ -186,8 +183,8 @@ func (t *Subtree) keepCommonFamilies(parts []*announcedName) (unchanged bool) {
 		}
 		kept := *n
 		kept.endpoints = slices.DeleteFunc(slices.Clone(n.endpoints), func(e string) bool { return !slices.Contains(all, familyOf(e)) })
-		if parts[i], unchanged = &kept, unchanged && len(kept.endpoints) == len(n.endpoints); len(kept.endpoints) == 0 {
-			parts[i] = nil
+		if parts[i], unchanged = &kept, unchanged && len(kept.endpoints) == len(n.endpoints); all == nil || !has(n, all[0]) {
+			parts[i], unchanged = nil, false
 		}
 	}
 	return unchanged

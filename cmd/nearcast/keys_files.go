@@ -66,25 +66,33 @@ func (f *keyFolder) save() error {
 	return nil
 }
 
-// savePrivate writes a private key. If root runs the command, the key belongs to the owner of the folder. If that is root, it belongs to the user of the
-// configuration, by default the nearcast.yaml beside the folder.
-func (f *keyFolder) savePrivate(path string, k *dnssec.Key) error {
-	uid, gid, err := keyOwner(f.path)
-	if f.user != "" && os.Geteuid() == 0 {
-		uid, gid, err = lookUpUser(f.user)
+// owner returns who must own new private keys. If root runs the command, this is the owner of the folder. If that is root, too, it is the user of the configuration, by default
+// of the nearcast.yaml beside the folder.
+func (f *keyFolder) owner() (uid, gid int, err error) {
+	if info, err := os.Stat(f.path); err == nil && os.Geteuid() == 0 {
+		if owner := info.Sys().(*syscall.Stat_t); owner.Uid != 0 {
+			return int(owner.Uid), int(owner.Gid), nil
+		}
 	}
+	if f.user != "" && os.Geteuid() == 0 {
+		return lookUpUser(f.user)
+	}
+	return keyOwner(f.path)
+}
+
+// savePrivate writes a private key, and makes the folder if it is missing.
+func (f *keyFolder) savePrivate(path string, k *dnssec.Key) error {
+	uid, gid, err := f.owner()
 	if err != nil {
 		return fmt.Errorf("no key was made, because its owner is not known: %w", err)
 	}
-	if info, err := os.Stat(f.path); err != nil {
+	if _, err := os.Stat(f.path); err != nil {
 		if err := os.MkdirAll(f.path, 0o700); err != nil {
 			return err
 		}
 		if err := os.Chown(f.path, uid, gid); err != nil {
 			return err
 		}
-	} else if owner := info.Sys().(*syscall.Stat_t); os.Geteuid() == 0 && owner.Uid != 0 {
-		uid, gid = int(owner.Uid), int(owner.Gid)
 	}
 	made, err := writeSecret(path, strings.TrimSpace(k.PrivateText()), uid, gid)
 	if err == nil && !made {

@@ -53,7 +53,7 @@ func (s *keySet) isEntry(ds *dns.DS) bool {
 	return slices.ContainsFunc(s.entries, func(key *dns.DNSKEY) bool { return dnssec.Names(ds, key) })
 }
 
-// forParent returns the DS records that the server asks for with CDS. If it has no CDS records, these are those of the keys that sign its keys.
+// forParent returns the DS records that the server asks for with CDS. Without CDS records, it returns a DS for each key that signs the DNSKEY records.
 func (s *keySet) forParent() (all []*dns.DS) {
 	for _, cds := range s.wanted {
 		if cds.Algorithm != 0 { // otherwise it asks for none

@@ -190,6 +190,29 @@ func TestEmergency(t *testing.T) {
 	}
 }
 
+// The switch of an emergency roll changes three files. A director must not use a folder that has only some of them.
+func TestHalfCopiedEmergency(t *testing.T) {
+	keys := []*Key{generate(t), generate(t), generate(t)}
+	keys[1].DNSKEY.Flags = dns.ZONE
+	keys[1].Tag = keys[1].DNSKEY.KeyTag()
+	if err := BeginEmergency(keys[:2], keys[2], &World{}, noon); err != nil {
+		t.Fatal(err)
+	}
+	before := saved(t, keys)
+	SwitchNow(keys, noon.Add(time.Hour))
+	for copied := range 8 {
+		mix := slices.Clone(keys)
+		for i, k := range keys {
+			if copied>>i&1 == 0 {
+				mix[i] = WithTag(before, k.Tag)
+			}
+		}
+		if err := Check(mix, noon); (err == nil) != (copied == 0 || copied == 7) {
+			t.Errorf("with the files %03b: %v", copied, err)
+		}
+	}
+}
+
 // A zone can have a single key with the flags of a ZSK. It must still sign the DNSKEY records during a roll, because the DS record names it.
 func TestRollOfAZSK(t *testing.T) {
 	old := generate(t)

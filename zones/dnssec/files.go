@@ -244,15 +244,26 @@ func Check(keys []*Key, now time.Time) error {
 		if k.Signs() && k.private == nil {
 			return fmt.Errorf("the file %s%s is missing", k.Name(), PrivateEnd)
 		}
-		if k.has(Emergency) && !k.has(replaced) && k.IsPublished() && slices.ContainsFunc(keys, func(o *Key) bool { return o.has(replaced) && o.IsPublished() }) {
-			return errors.New("it has only some files of an emergency roll, and would publish a stolen key")
-		}
+	}
+	if isHalfSwitched(keys) {
+		return errors.New("it has only some files of an emergency roll")
 	}
 	ended := slices.ContainsFunc(keys, func(k *Key) bool { return k.has(Unsign) }) && !slices.ContainsFunc(keys, func(k *Key) bool { return !k.IsRetired() })
 	if !ended && !slices.ContainsFunc(keys, (*Key).IsInUse) {
 		return errors.New("it has no key in use for this zone")
 	}
 	return nil
+}
+
+// isHalfSwitched tells if some files show that the new key of an emergency roll has taken the place of the old ones, and others do not.
+func isHalfSwitched(keys []*Key) bool {
+	c := underWay(keys)
+	if c == nil || !c.notes.has(Emergency) || c.notes.has(Unsign) {
+		return false
+	}
+	began := c.notes.Times[Emergency] // a second emergency can find keys that the first one has withdrawn
+	withdrawn := slices.ContainsFunc(c.old, func(k *Key) bool { return k.Times[Withdraw].After(began) })
+	return (withdrawn || c.notes.IsPublished()) && slices.ContainsFunc(c.old, (*Key).IsPublished)
 }
 
 // Lost returns a key that is not retired, but is missing in a newer version of the folder, or has an older state there. It returns nil if there is none.

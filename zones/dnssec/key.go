@@ -23,7 +23,7 @@ type Key struct {
 	foreign bool          // another program wrote its files, so events can be in the future
 }
 
-// An Event is a moment in the life of a key. The file with the public key has a comment for each. It counts as soon as it is in the file, whatever the clock says. Otherwise a director
+// An Event is a moment in the life of a key. The file with the public key has a comment for each. An event counts as soon as it is in the file. The clock does not matter. Otherwise a director
 // with a wrong clock could go back to a key that the parent no longer names.
 type Event string
 
@@ -60,7 +60,7 @@ var hashes = map[uint8]crypto.Hash{
 	dns.ECDSAP256SHA256: crypto.SHA256, dns.ECDSAP384SHA384: crypto.SHA384, dns.ED25519: 0,
 }
 
-// Generate makes a key that signs everything (CSK), with ECDSA P-256. Its tag differs from those of others: validators try only few keys with the same tag.
+// Generate makes a key that signs everything (CSK), with ECDSA P-256. It gets a new tag: validators try only few keys with the same tag.
 func Generate(zone string, others []*Key) (*Key, error) {
 	for { // a zone has at most maxKeys of 65535 tags
 		k := &Key{DNSKEY: newDNSKEY(zone, dns.ZONE|dns.SEP, dns.ECDSAP256SHA256), Times: map[Event]time.Time{}}
