@@ -22,6 +22,9 @@ var (
 	peerCases = flag.Int("peers.cases", 20000, "how many queries are compared with the peers'")
 )
 
+// maxSignedCases bounds the memory of the test: it keeps all replies, and signed ones are long.
+const maxSignedCases = 100_000
+
 // peerZones is the number of zones for the queries.
 const peerZones = 10
 
@@ -74,6 +77,9 @@ func comparePeers(t *testing.T, signed bool) {
 	}
 
 	cases := make([]*dns.Msg, *peerCases)
+	if signed {
+		cases = cases[:min(len(cases), maxSignedCases)]
+	}
 	for i := range cases {
 		if cases[i] = g.query(); signed && cases[i].IsEdns0() == nil {
 			cases[i].SetEdns0(1232, true)

@@ -83,11 +83,13 @@ func sorted(rrs []dns.RR) string {
 
 // compareExtra compares the additional sections. If three peers have a record of a server at or below a cut, our reply
 // must have it. It must not have records that no peer has. The exception are addresses of SVCB and HTTPS targets, which
-// the peers only add sometimes.
+// the peers only add sometimes, and glue if most peers give no referral: the others may leave out what does not fit.
 func compareExtra(ours *dns.Msg, theirs []reply) (difference string) {
 	count := map[string]int{}
 	owner := map[string]string{}
+	referrals := 0
 	for _, r := range theirs {
+		referrals += min(len(glueOf(r.whole)), 1)
 		for _, rr := range r.whole.Extra {
 			if rr.Header().Rrtype != dns.TypeOPT {
 				text := sorted([]dns.RR{rr})
@@ -105,7 +107,7 @@ func compareExtra(ours *dns.Msg, theirs []reply) (difference string) {
 		if have[text] {
 			return "nearcast has twice " + text
 		}
-		if have[text] = true; count[text] == 0 && !isOfSVCB(ours, rr) {
+		if have[text] = true; count[text] == 0 && !isOfSVCB(ours, rr) && !(0 < referrals && referrals < majority && isGlue(ours, strings.ToLower(rr.Header().Name))) {
 			return "only nearcast has " + text
 		}
 	}
