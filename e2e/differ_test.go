@@ -39,7 +39,7 @@ func TestPeers(t *testing.T) {
 
 // comparePeers runs the comparison. If signed is set, the zones have signatures, and all queries ask for them.
 func comparePeers(t *testing.T, signed bool) {
-	g := &generator{Rand: rand.New(rand.NewPCG(*peerSeed, 0))}
+	g := &generator{Rand: rand.New(rand.NewPCG(*peerSeed, 0)), signed: signed}
 	dir := t.TempDir()
 	var names []string
 	texts := map[string]string{}

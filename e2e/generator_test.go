@@ -12,6 +12,7 @@ import (
 // A generator makes random zones and queries for them. It uses few labels, so that names often match.
 type generator struct {
 	*rand.Rand
+	signed bool // the zones get signatures, so each inner zone needs a delegation
 	apexes []string
 	owners [][]string // by apex
 }
@@ -88,7 +89,7 @@ func (g *generator) zone(apex, inner string) string {
 	used := map[string]bool{apex: true, "ns1." + apex: true}
 	renamed := map[string]bool{}
 	var owners []string
-	if inner != "" && g.IntN(8) > 0 {
+	if inner != "" && (g.IntN(8) > 0 || g.signed) {
 		g.delegate(line, inner)
 		used[inner] = true
 		owners = append(owners, inner)
