@@ -29,10 +29,10 @@ var parts = []part{
 		return fmt.Sprintf("version %d, DO %v", o.Version(), o.Do())
 	}},
 	// A server that compresses names better may send a complete reply where the peers truncate theirs. A referral
-	// without some of the glue is not complete. Nor is a reply that stops at an alias to another zone, where nearcast goes on.
+	// without some of the glue is not complete. If a peer has fewer records, its truncation says nothing: the parts "answer" and "authority" judge this.
 	{name: "truncation", text: func(_ []string, r, ours reply) string {
-		stops := len(r.whole.Answer) > 0 && len(r.whole.Answer)+len(r.whole.Ns) < len(ours.whole.Answer)+len(ours.whole.Ns)
-		return fmt.Sprint(r.udp.Truncated || stops || len(glueOf(r.udp)) < len(glueOf(ours.whole)))
+		shorter := len(r.whole.Answer)+len(r.whole.Ns) < len(ours.whole.Answer)+len(ours.whole.Ns)
+		return fmt.Sprint(r.udp.Truncated || shorter || len(glueOf(r.udp)) < len(glueOf(ours.whole)))
 	}, fine: "false"},
 	{name: "answer", text: func(_ []string, r, _ reply) string { return sorted(r.whole.Answer) }},
 	{name: "authority", text: authority},
