@@ -11,6 +11,9 @@ import (
 // majority is the number of peers that must agree on a part of a reply. Then nearcast must agree with them.
 const majority = 3
 
+// proofSlack is by how many octets NSEC records may be longer in nearcast. They are packed before the query is known, so their names are compressed less.
+const proofSlack = 32
+
 // A part of a reply is compared separately. Peers can agree on one part even if they differ in another.
 type part struct {
 	name string
@@ -32,7 +35,9 @@ var parts = []part{
 	// without some of the glue is not complete. If a peer has fewer records, its truncation says nothing: the parts "answer" and "authority" judge this.
 	{name: "truncation", text: func(_ []string, r, ours reply) string {
 		shorter := len(r.whole.Answer)+len(r.whole.Ns) < len(ours.whole.Answer)+len(ours.whole.Ns)
-		return fmt.Sprint(r.udp.Truncated || shorter || len(glueOf(r.udp)) < len(glueOf(ours.whole)))
+		barely := ours.udp.Truncated && (r.octets > 512-proofSlack && r.octets <= 512 || r.octets > 1232-proofSlack) &&
+			slices.ContainsFunc(r.whole.Ns, func(rr dns.RR) bool { return rr.Header().Rrtype == dns.TypeNSEC })
+		return fmt.Sprint(r.udp.Truncated || shorter || barely || len(glueOf(r.udp)) < len(glueOf(ours.whole)))
 	}, fine: "false"},
 	{name: "answer", text: func(_ []string, r, _ reply) string { return sorted(r.whole.Answer) }},
 	{name: "authority", text: authority},
