@@ -15,7 +15,7 @@ import (
 	"github.com/nearcast/nearcast/zones/dnssec"
 )
 
-// Whatever happens to regions, no signature is made after the first snapshot, and each answer has a valid one. Only if the sets of regions are too many, some clients get their
+// Regions fail and are drained. Each answer has a valid signature, and the first snapshot has made all of them. Only if the sets of regions are too many, some clients get their
 // first region alone.
 func TestFailuresNeedNoSignature(t *testing.T) {
 	key, err := dnssec.Generate("geo.example.com.", nil)

@@ -120,7 +120,7 @@ func (d *draft) signCut(c *Cut, key string) {
 	d.addresses(c.Signed, key, k, true)
 }
 
-// newChain returns the chain that the zone uses, nil if it has none or if a record does not pack.
+// newChain returns the chain that the zone uses. It returns nil if the chain is missing or too large.
 func (d *draft) newChain() *chain {
 	c, sets := d.chainRecords()
 	for key, set := range sets {

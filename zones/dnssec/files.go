@@ -89,7 +89,7 @@ func (f *Folder) Keys(zone string, private bool) (keys []*Key, err error) {
 	return keys, nil
 }
 
-// ReadKey reads the file with a public key of a zone. With private, it also reads the private key, if this file is beside it.
+// ReadKey reads the file with a public key of a zone. If private is set, it also reads the private key from the same folder, if it is there.
 func ReadKey(path, zone string, private bool) (*Key, error) {
 	text, err := file.Read(path, maxKeyFile)
 	if err != nil {
