@@ -4,9 +4,7 @@ import (
 	"net"
 	"net/netip"
 	"path/filepath"
-	"runtime"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -70,7 +68,7 @@ func newVictim(t *testing.T) *victim {
 	}
 	v := &victim{internet: &internet{newNamespace(t), t, t.TempDir()}}
 	// Packets to forged sources leave the machine through a bridge without ports.
-	v.ip(t, "link add away type bridge", "link set away arp off up", "route add "+forgedNetwork+" dev away table local src 44.0.2.1")
+	v.IP(t, "link add away type bridge", "link set away arp off up", "route add "+forgedNetwork+" dev away table local src 44.0.2.1")
 	script, err := txtar.ParseFile("testdata/script/dns.txtar")
 	if err != nil {
 		t.Fatal(err)
@@ -103,24 +101,14 @@ zones:
           - {region: us-east, addresses: [192.0.2.101]}
           - {region: eu-west, addresses: [192.0.2.102]}
 `)
-	cmd := v.command(bin, "serve", "-c", filepath.Join(v.dir, "nearcast.yaml"))
+	cmd := v.Command(bin, "serve", "-c", filepath.Join(v.dir, "nearcast.yaml"))
 	cmd.Stderr = &v.log
 	startCommand(t, "nearcast", cmd, []string{"geo.example.com."}, v.asker(ourServer))
 	return v
 }
 
-// enterOwnThread runs f in the namespace, on its own thread.
-func (n *namespace) enterOwnThread(wg *sync.WaitGroup, f func()) {
-	wg.Go(func() {
-		runtime.LockOSThread()
-		if n.enter() == nil {
-			f()
-		}
-	})
-}
-
 func (v *victim) lookup(name string) string {
-	return lastData(v.ask(netip.MustParseAddr("60.0.1.1"), ourServer, new(dns.Msg).SetQuestion(name, dns.TypeA)))
+	return lastData(v.Ask(netip.MustParseAddr("60.0.1.1"), ourServer, new(dns.Msg).SetQuestion(name, dns.TypeA)))
 }
 
 func closed(c <-chan struct{}) bool {

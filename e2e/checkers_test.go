@@ -25,7 +25,7 @@ func TestCheckers(t *testing.T) {
 func runCheckers(t *testing.T, n *internet, word string) {
 	run := func(program string, args ...string) string {
 		t.Helper()
-		out, err := n.command(program, args...).CombinedOutput()
+		out, err := n.Command(program, args...).CombinedOutput()
 		if err != nil {
 			t.Fatalf("%s: %v\n%s", program, err, out)
 		}

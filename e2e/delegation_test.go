@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/nearcast/nearcast/e2e/lab"
 	"github.com/nearcast/nearcast/internal/testhelp"
 )
 
@@ -142,16 +143,16 @@ func TestDelegation(t *testing.T) {
 }
 
 // run builds the Internet, and runs the check in it. The check has a folder of its own, like the machine of an operator.
-func (c delegationCase) run(t *testing.T, namespace string) (out string, good bool) {
+func (c delegationCase) run(t *testing.T, name string) (out string, good bool) {
 	bin, err := nearcast()
 	if err != nil {
 		t.Fatal(err)
 	}
-	n := &internet{namespace: addNamespace(t, namespace), t: t}
-	n.ip(t, "route add local 0.0.0.0/0 dev lo", "addr add 44.0.4.1/32 dev lo", "addr add 198.51.100.1/32 dev lo")
+	n := &internet{namespace: &namespace{lab.AddNamespace(t, name)}, t: t}
+	n.IP(t, "route add local 0.0.0.0/0 dev lo", "addr add 44.0.4.1/32 dev lo", "addr add 198.51.100.1/32 dev lo")
 	first := `"192.0.2.1:53"`
 	if c.ipv6 {
-		n.ip(t, "route add local 2001:db8::/32 dev lo", "addr add 2001:db8::1/128 dev lo nodad")
+		n.IP(t, "route add local 2001:db8::/32 dev lo", "addr add 2001:db8::1/128 dev lo nodad")
 		first += `, "[2001:db8::1]:53"`
 	}
 	child, zones := cmp.Or(c.child, childZone), cmp.Or(c.zones, geoOnly)
@@ -167,21 +168,21 @@ func (c delegationCase) run(t *testing.T, namespace string) (out string, good bo
 	director := func(addr, listen, zones, child string) {
 		path := folder(fmt.Sprintf("listen: {dns: [%s], admin: '%s:8053'}", listen, addr), zones, child)
 		zone := regexp.MustCompile(`name: ([^,]+)`).FindStringSubmatch(zones)[1] + "."
-		startCommand(t, "nearcast", n.command(bin, "serve", "-c", path), []string{zone}, n.asker(netip.MustParseAddr(addr)))
+		startCommand(t, "nearcast", n.Command(bin, "serve", "-c", path), []string{zone}, n.asker(netip.MustParseAddr(addr)))
 	}
 	director("192.0.2.1", first, zones, child)
 	director("192.0.2.2", `"192.0.2.2:53"`, cmp.Or(c.zones2, zones), cmp.Or(c.child2, child))
 
 	if c.drop != "" {
 		rules := "add table inet t; add chain inet t in { type filter hook input priority 0; }; add rule inet t in " + c.drop + " drop"
-		if out, err := n.command("nft", rules).CombinedOutput(); err != nil {
+		if out, err := n.Command("nft", rules).CombinedOutput(); err != nil {
 			t.Fatalf("nft: %v\n%s", err, out)
 		}
 	}
 	path := folder("", zones, child)
 	n.write(filepath.Dir(path), "resolv.conf", "nameserver 44.0.4.1\n")
 	const withResolver = `mount --bind resolv.conf /etc/resolv.conf && exec "$@"` // "ip netns exec" gives the command its own mounts
-	check := n.command("sh", append([]string{"-c", withResolver, "sh", bin, "check", "--delegation"}, c.args...)...)
+	check := n.Command("sh", append([]string{"-c", withResolver, "sh", bin, "check", "--delegation"}, c.args...)...)
 	check.Dir = filepath.Dir(path)
 	text, err := check.CombinedOutput()
 	return string(text), err == nil
@@ -209,7 +210,7 @@ remote-control:
 			config, names = config+fmt.Sprintf("zone:\n name: %q\n zonefile: %q\n", name, name+"zone"), append(names, name)
 		}
 		n.write(dir, "nsd.conf", config)
-		startCommand(t, "nsd", n.command("nsd", "-d", "-c", filepath.Join(dir, "nsd.conf")), names, n.asker(netip.MustParseAddr(addr)))
+		startCommand(t, "nsd", n.Command("nsd", "-d", "-c", filepath.Join(dir, "nsd.conf")), names, n.asker(netip.MustParseAddr(addr)))
 	}
 	nsd(rootServer.String(), map[string]string{".": "$TTL 3600\n. SOA a.root. host.root. 1 3600 600 604800 300\n" + rootHints + `example.com. NS a.example.com.
 example.com. NS b.example.com.
@@ -238,7 +239,7 @@ zone "example.com" { type primary; file "parent.zone"; };
 	n.write(dir, "parent.zone", parentTop+parent+"\n")
 	n.write(dir, "geo.zone", child)
 	n.write(dir, "named.conf", config)
-	startCommand(t, "named", n.command("named", "-g", "-n", "1", "-c", filepath.Join(dir, "named.conf")), names, n.asker(netip.MustParseAddr("198.51.100.1")))
+	startCommand(t, "named", n.Command("named", "-g", "-n", "1", "-c", filepath.Join(dir, "named.conf")), names, n.asker(netip.MustParseAddr("198.51.100.1")))
 
 	n.write(dir, "root.hints", rootHints)
 	n.write(dir, "unbound.conf", `server:
@@ -253,5 +254,5 @@ zone "example.com" { type primary; file "parent.zone"; };
  module-config: iterator
  root-hints: FOLDER/root.hints
 `)
-	startCommand(t, "unbound", n.command("unbound", "-d", "-c", filepath.Join(dir, "unbound.conf")), []string{"example.com."}, n.asker(resolverAt))
+	startCommand(t, "unbound", n.Command("unbound", "-d", "-c", filepath.Join(dir, "unbound.conf")), []string{"example.com."}, n.asker(resolverAt))
 }

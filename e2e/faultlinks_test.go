@@ -5,38 +5,40 @@ import (
 	"fmt"
 	"net/netip"
 	"time"
+
+	"github.com/nearcast/nearcast/e2e/lab"
 )
 
 // outOf and into match the packets that leave or enter the network of a region or a director.
-func outOf(network byte) rule {
-	return func(from, _ *host, _ packet) bool { return from.network == network }
+func outOf(network byte) lab.Rule {
+	return func(from, _ *lab.Host, _ lab.Packet) bool { return networkOf(from) == network }
 }
 
-func into(network byte) rule {
-	return func(_, to *host, _ packet) bool { return to.network == network }
+func into(network byte) lab.Rule {
+	return func(_, to *lab.Host, _ lab.Packet) bool { return networkOf(to) == network }
 }
 
 // onlyUDP matches those packets of a rule that are UDP.
-func onlyUDP(r rule) rule {
-	return func(from, to *host, p packet) bool { return p.isUDP() && r(from, to, p) }
+func onlyUDP(r lab.Rule) lab.Rule {
+	return func(from, to *lab.Host, p lab.Packet) bool { return p.IsUDP() && r(from, to, p) }
 }
 
 // toAddr matches the packets to one address.
-func toAddr(addr string) rule {
+func toAddr(addr string) lab.Rule {
 	a := netip.MustParseAddr(addr)
-	return func(_, _ *host, p packet) bool { return p.to() == a }
+	return func(_, _ *lab.Host, p lab.Packet) bool { return p.To() == a }
 }
 
 // between matches the packets between two places, in both directions. This includes the packets of directors there.
-func between(a, b int) rule {
-	return func(from, to *host, _ packet) bool {
-		return from.place == a && to.place == b || from.place == b && to.place == a
+func between(a, b int) lab.Rule {
+	return func(from, to *lab.Host, _ lab.Packet) bool {
+		return from.Place == a && to.Place == b || from.Place == b && to.Place == a
 	}
 }
 
-func cut(rules ...rule) func(*world)   { return func(w *world) { w.cut(rules...) } }
-func cutOff(network byte) func(*world) { return cut(outOf(network), into(network)) }
-func heal(w *world)                    { w.heal() }
+func cut(rules ...lab.Rule) func(*world) { return func(w *world) { w.Cut(rules...) } }
+func cutOff(network byte) func(*world)   { return cut(outOf(network), into(network)) }
+func heal(w *world)                      { w.Heal() }
 
 // These faults must come in this order. An agent that was cut off has seen the endpoints of all other regions fail.
 // This must not affect the result when the next region is cut off.

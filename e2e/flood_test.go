@@ -102,7 +102,7 @@ func (v *victim) flood(stop <-chan struct{}) (sent int64, err error) {
 	var failed atomic.Value
 	var wg sync.WaitGroup
 	for i := range floodSenders {
-		v.enterOwnThread(&wg, func() {
+		v.Go(&wg, func() {
 			f, err := newForger(uint64(i))
 			if err != nil {
 				failed.Store(err)
@@ -160,7 +160,7 @@ func TestForgedFlood(t *testing.T) {
 	var asked, answered, slow atomic.Int64
 	var clients sync.WaitGroup
 	for i := range honest {
-		v.enterOwnThread(&clients, func() {
+		v.Go(&clients, func() {
 			from := netip.AddrFrom4([4]byte{60, 0, byte(i), 1})
 			var cookie string
 			for !closed(stop) {

@@ -26,7 +26,7 @@ func TestGarbageAtEveryPort(t *testing.T) {
 	ports := []uint16{53, 853, 8053, 7946}
 	for i, port := range ports {
 		for _, source := range []netip.Addr{netip.MustParseAddr("60.0.0.1"), netip.MustParseAddr("60.1.0.1")} { // the second one is a balancer
-			v.enterOwnThread(&sending, func() { throwGarbage(t, source, port, uint64(i)) })
+			v.Go(&sending, func() { throwGarbage(t, source, port, uint64(i)) })
 		}
 	}
 	sending.Wait()

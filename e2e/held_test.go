@@ -46,7 +46,7 @@ func TestHeldConnections(t *testing.T) {
 	for i := range ports {
 		p := &ports[i]
 		for j := range holders {
-			v.enterOwnThread(&holding, func() { hold(netip.AddrFrom4([4]byte{60, 2, byte(j), 1}), p.number, j%2 == 0, &p.open, stop) })
+			v.Go(&holding, func() { hold(netip.AddrFrom4([4]byte{60, 2, byte(j), 1}), p.number, j%2 == 0, &p.open, stop) })
 		}
 	}
 	defer func() { close(stop); holding.Wait() }()
@@ -78,7 +78,7 @@ func TestHeldConnections(t *testing.T) {
 
 // newClient sends a query over a new connection, and returns the time that this took.
 func (v *victim) newClient(from netip.Addr, port uint16) (took time.Duration, err error) {
-	v.do(func() {
+	v.Do(func() {
 		begin := time.Now()
 		var conn net.Conn
 		if conn, err = dialFrom(from, true, port); err != nil {

@@ -82,7 +82,7 @@ zones:
 `+services+`  - name: narrow.example.com
     file: narrow.zone
 `+services)
-	startCommand(t, "nearcast", n.command(bin, "serve", "-c", filepath.Join(n.dir, "nearcast.yaml")), []string{"geo.example.com."}, n.asker(ourServer))
+	startCommand(t, "nearcast", n.Command(bin, "serve", "-c", filepath.Join(n.dir, "nearcast.yaml")), []string{"geo.example.com."}, n.asker(ourServer))
 	return n
 }
 
@@ -117,7 +117,7 @@ zone:
   name: "."
   zonefile: root.zone
 `)
-	cmd := n.command("nsd", "-d", "-c", filepath.Join(n.dir, "nsd.conf"))
+	cmd := n.Command("nsd", "-d", "-c", filepath.Join(n.dir, "nsd.conf"))
 	startCommand(n.t, "nsd", cmd, []string{"."}, n.asker(rootServer))
 	return cmd.Process
 }
@@ -132,7 +132,7 @@ func (n *internet) write(folder, name, text string) {
 
 // asker returns a function that sends queries to a server from some client.
 func (n *internet) asker(server netip.Addr) func(*dns.Msg) (*dns.Msg, error) {
-	return func(q *dns.Msg) (*dns.Msg, error) { return n.ask(someClient, server, q) }
+	return func(q *dns.Msg) (*dns.Msg, error) { return n.Ask(someClient, server, q) }
 }
 
 // regions returns nearcast's own answer for a name, for each client's network.
@@ -143,7 +143,7 @@ func (n *internet) regions(clients []netip.Addr, name string) map[netip.Addr]str
 		q := new(dns.Msg).SetQuestion(name, dns.TypeA)
 		q.SetEdns0(1232, false)
 		q.IsEdns0().Option = []dns.EDNS0{&dns.EDNS0_SUBNET{Code: dns.EDNS0SUBNET, Family: 1, SourceNetmask: 24, Address: net.IP(network24(c).Addr().AsSlice())}}
-		r, err := n.ask(someClient, ourServer, q)
+		r, err := n.Ask(someClient, ourServer, q)
 		mu.Lock()
 		defer mu.Unlock()
 		own[c] = address(r, err)
@@ -156,7 +156,7 @@ func (n *internet) regions(clients []netip.Addr, name string) map[netip.Addr]str
 func (n *namespace) narrow(t *testing.T) (stop func()) {
 	t.Helper()
 	var in, out *net.UDPConn
-	n.do(func() {
+	n.Do(func() {
 		var err error
 		if in, err = net.ListenUDP("udp4", net.UDPAddrFromAddrPort(netip.AddrPortFrom(narrower, 53))); err != nil {
 			t.Fatal(err)
@@ -222,7 +222,7 @@ func (n *namespace) queries(t *testing.T) int {
 
 // get requests a page in the namespace.
 func (n *namespace) get(host, path string) (string, error) {
-	conn, err := n.dial("tcp4", host)
+	conn, err := n.Dial("tcp4", host)
 	if err != nil {
 		return "", err
 	}

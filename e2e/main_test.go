@@ -3,13 +3,12 @@ package e2e
 
 import (
 	"fmt"
-	"io/fs"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"sync"
 	"testing"
 
+	"github.com/nearcast/nearcast/e2e/lab"
 	"github.com/nearcast/nearcast/internal/testhelp"
 )
 
@@ -37,19 +36,6 @@ var nearcast = sync.OnceValues(func() (string, error) { return build("nearcast")
 var nearcastRace = sync.OnceValues(func() (string, error) { return build("nearcast-race", "-race") })
 
 func build(name string, flags ...string) (string, error) {
-	// "go test" repeats an old result if no file changed that the test has read. So read all folders: the program comes from them.
-	if err := filepath.WalkDir("..", func(_ string, f fs.DirEntry, err error) error {
-		if f != nil && f.Name() == ".git" {
-			return fs.SkipDir
-		}
-		return err
-	}); err != nil {
-		return "", err
-	}
 	path := filepath.Join(bin, name)
-	args := append(append([]string{"build", "-ldflags=-s -w", "-o", path}, flags...), "../cmd/nearcast") // linked faster, without data for debuggers
-	if out, err := exec.Command("go", args...).CombinedOutput(); err != nil {
-		return "", fmt.Errorf("go build: %w\n%s", err, out)
-	}
-	return path, nil
+	return path, lab.Build("..", path, flags...)
 }

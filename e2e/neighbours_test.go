@@ -18,7 +18,7 @@ func TestDeadNeighboursBlockNobody(t *testing.T) {
 	testhelp.Long(t)
 	need(t, "root")
 	v := newVictim(t)
-	v.ip(t, "link add near type veth peer name nobody", "link set near up", "link set nobody up", "route replace "+forgedNetwork+" dev near table local src 44.0.2.1 scope link")
+	v.IP(t, "link add near type veth peer name nobody", "link set near up", "link set nobody up", "route replace "+forgedNetwork+" dev near table local src 44.0.2.1 scope link")
 	const (
 		attack = 5 * time.Second
 		pause  = 100 * time.Millisecond // between bursts: 640 queries a second
@@ -27,7 +27,7 @@ func TestDeadNeighboursBlockNobody(t *testing.T) {
 	time.AfterFunc(attack, func() { close(stop) })
 	var attacking sync.WaitGroup
 	sent := 0
-	v.enterOwnThread(&attacking, func() {
+	v.Go(&attacking, func() {
 		f, err := newForger(1)
 		if err != nil {
 			t.Error(err)
@@ -44,7 +44,7 @@ func TestDeadNeighboursBlockNobody(t *testing.T) {
 	})
 	asked, lost := 0, 0
 	for ; !closed(stop); asked++ {
-		if r, err := v.ask(netip.MustParseAddr("60.0.1.1"), ourServer, new(dns.Msg).SetQuestion("www.geo.example.com.", dns.TypeA)); err != nil || len(r.Answer) == 0 {
+		if r, err := v.Ask(netip.MustParseAddr("60.0.1.1"), ourServer, new(dns.Msg).SetQuestion("www.geo.example.com.", dns.TypeA)); err != nil || len(r.Answer) == 0 {
 			lost++
 		}
 		time.Sleep(honestPause)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/miekg/dns"
 
+	"github.com/nearcast/nearcast/e2e/lab"
 	"github.com/nearcast/nearcast/internal/testhelp"
 )
 
@@ -203,33 +204,17 @@ func startCommand(t *testing.T, name string, cmd *exec.Cmd, zones []string, ask 
 		log = new(outputLog)
 	}
 	cmd.Stdout, cmd.Stderr = log, log
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	ended := make(chan struct{})
-	go func() { defer close(ended); _ = cmd.Wait() }()
-	stop = func() {
-		_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL)
-		<-ended
-	}
-	t.Cleanup(stop)
+	p := lab.Start(t, cmd)
+	stop = func() { p.Stop(syscall.SIGKILL) }
 	for _, zone := range zones {
 		served := testhelp.Within(peerStart, func() bool {
-			select {
-			case <-ended:
+			if !p.Runs() {
 				return true
-			default:
 			}
 			r, err := ask(new(dns.Msg).SetQuestion(zone, dns.TypeSOA))
 			return err == nil && r.Rcode == dns.RcodeSuccess && len(r.Answer) > 0
 		})
-		select {
-		case <-ended:
-			served = false
-		default:
-		}
-		if !served {
+		if !served || !p.Runs() {
 			stop()
 			t.Fatalf("%s does not serve %s:\n%s", name, zone, tail([]byte(log.String()), 3000))
 		}

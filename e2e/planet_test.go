@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nearcast/nearcast/e2e/lab"
 	"github.com/nearcast/nearcast/internal/testhelp"
 )
 
@@ -54,6 +55,13 @@ const (
 	longLoss     = 0.02
 )
 
+func distance(a, b int) (trip time.Duration, loss float64) {
+	if trip = roundTrip(a, b); trip >= longDistance {
+		loss = longLoss
+	}
+	return trip, loss
+}
+
 // measureRoundTrips connects from each region to the endpoints of the others, once per second. It returns how long that
 // took. The time includes the round trip and the delay of this machine. A lost packet adds a second.
 func (w *world) measureRoundTrips(length time.Duration) string {
@@ -65,7 +73,7 @@ func (w *world) measureRoundTrips(length time.Duration) string {
 			for b := range a {
 				all.Go(func() {
 					started := time.Now()
-					conn, err := w.at(agentAt(a, 0)).dial("tcp4", net.JoinHostPort(endpointAt(b), "80"))
+					conn, err := w.At(agentAt(a, 0)).Dial("tcp4", net.JoinHostPort(endpointAt(b), "80"))
 					if err != nil {
 						return // several packets were lost
 					}
@@ -94,17 +102,17 @@ func (w *world) measureRoundTrips(length time.Duration) string {
 // A site is the endpoint of a region: an HTTP and an HTTPS server at the same address.
 type site []*backend
 
-func newSite(t testing.TB, h *host, addr string) site {
+func newSite(t testing.TB, h *lab.Host, addr string) site {
 	// Go's default key exchange takes twice as long as X25519 alone, and a world makes 25 handshakes per second.
 	encrypted := func(network, addr string) (net.Listener, error) {
 		cert := testhelp.Certificate(t, "endpoint", time.Now(), time.Now().AddDate(1, 0, 0)) // checks do not verify it
-		ln, err := h.listen(network, addr)
+		ln, err := h.Listen(network, addr)
 		if err != nil {
 			return nil, err
 		}
 		return tls.NewListener(ln, &tls.Config{Certificates: []tls.Certificate{cert}, CurvePreferences: []tls.CurveID{tls.X25519}}), nil
 	}
-	return site{{addr: addr, port: 80, listen: h.listen}, {addr: addr, port: 443, listen: encrypted}}
+	return site{{addr: addr, port: 80, listen: h.Listen}, {addr: addr, port: 443, listen: encrypted}}
 }
 
 // reportLoad serves a region's load to its agents, until the test ends. This load does not follow the answers, so the regions have keep_clients.
@@ -113,7 +121,7 @@ func (w *world) reportLoad(region int) error {
 	if w.load == 0 {
 		return nil
 	}
-	ln, err := w.at(endpointAt(region)).listen("tcp", endpointAt(region)+":8080")
+	ln, err := w.At(endpointAt(region)).Listen("tcp", endpointAt(region)+":8080")
 	if err != nil {
 		return err
 	}

@@ -29,7 +29,7 @@ func TestServersDoNotAnswerEachOther(t *testing.T) {
 regions: [{name: us-east, location: [38.95, -77.45], capacity: 300}]
 zones: [{name: geo.example.com, file: geo.zone}]
 `)
-	startCommand(t, "nearcast", v.command(bin, "serve", "-c", filepath.Join(v.dir, "other.yaml")), []string{"geo.example.com."}, v.asker(other))
+	startCommand(t, "nearcast", v.Command(bin, "serve", "-c", filepath.Join(v.dir, "other.yaml")), []string{"geo.example.com."}, v.asker(other))
 	traffic := func() (sum int) {
 		for _, admin := range []string{ourAdmin, "44.0.2.9:8053"} {
 			text, err := v.get(admin, "/metrics")
@@ -43,7 +43,7 @@ zones: [{name: geo.example.com, file: geo.zone}]
 		return sum
 	}
 	before := traffic()
-	v.do(func() {
+	v.Do(func() {
 		socket, err := newRawSocket()
 		if err != nil {
 			t.Error(err)

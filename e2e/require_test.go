@@ -5,52 +5,29 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"slices"
-	"strings"
 	"testing"
 	"time"
+
+	"github.com/nearcast/nearcast/e2e/lab"
 )
 
 // present has a function for each requirement of tests. It returns why the requirement is not met, nil if it is.
 var present = map[string]func() error{
-	"dig":     func() error { _, err := exec.LookPath("dig"); return err },
-	"python3": func() error { _, err := exec.LookPath("python3"); return err },
-	"nft":     func() error { _, err := exec.LookPath("nft"); return err }, // Debian's nftables
+	"dig":     func() error { return lab.Installed("dig") },
+	"python3": func() error { return lab.Installed("python3") },
+	"nft":     func() error { return lab.Installed("nft") }, // Debian's nftables
 	"prometheus": func() error { // Debian's prometheus
-		_, err := exec.LookPath("prometheus")
-		if err == nil {
-			_, err = exec.LookPath("promtool")
-		}
-		return err
+		return lab.Installed("prometheus", "promtool")
 	},
 	"etcd": func() error { // Debian's etcd-server and etcd-client
-		_, err := exec.LookPath("etcd")
-		if err == nil {
-			_, err = exec.LookPath("etcdctl")
-		}
-		return err
+		return lab.Installed("etcd", "etcdctl")
 	},
-	"root": func() error {
-		if uid := os.Geteuid(); uid != 0 {
-			return fmt.Errorf("the user is %d", uid)
-		}
-		return nil
-	},
+	"root": lab.IsRoot,
 	"resolvers": func() error { // Debian's unbound, pdns-recursor, bind9 and knot-resolver, and iproute2
-		for _, program := range []string{"unbound", "pdns_recursor", "named", "kresd", "nsd", "ip"} {
-			if _, err := exec.LookPath(program); err != nil {
-				return err
-			}
-		}
-		return nil
+		return lab.Installed("unbound", "pdns_recursor", "named", "kresd", "nsd", "ip")
 	},
 	"checkers": func() error { // Debian's zonemaster-cli and dnsviz
-		for _, program := range []string{"zonemaster-cli", "dnsviz"} {
-			if _, err := exec.LookPath(program); err != nil {
-				return err
-			}
-		}
-		return nil
+		return lab.Installed("zonemaster-cli", "dnsviz")
 	},
 	"tun": func() error { // Debian's iproute2, and a kernel with TUN devices
 		_, err := exec.LookPath("ip")
@@ -72,20 +49,10 @@ var present = map[string]func() error{
 		return nil
 	},
 	"acme": func() error { // Debian's pebble, lego, python3-certbot-dns-rfc2136, sqlite3 and pdns-backend-sqlite3, and the peers
-		for _, program := range []string{"pebble", "lego", "certbot", "sqlite3", "nsupdate", "named", "knotd", "pdnsutil"} {
-			if _, err := exec.LookPath(program); err != nil {
-				return err
-			}
-		}
-		return nil
+		return lab.Installed("pebble", "lego", "certbot", "sqlite3", "nsupdate", "named", "knotd", "pdnsutil")
 	},
 	"signers": func() error { // Debian's bind9-utils, bind9-dnsutils, ldnsutils, knot-dnssecutils, knot and pdns-server
-		for _, program := range []string{"dnssec-signzone", "dnssec-verify", "delv", "ldns-signzone", "ldns-verify-zone", "kzonecheck", "keymgr", "pdnsutil"} {
-			if _, err := exec.LookPath(program); err != nil {
-				return err
-			}
-		}
-		return nil
+		return lab.Installed("dnssec-signzone", "dnssec-verify", "delv", "ldns-signzone", "ldns-verify-zone", "kzonecheck", "keymgr", "pdnsutil")
 	},
 	"docker": func() error { _, err := findCompose(); return err },
 	"peers": func() error { // Debian's nsd, knot, bind9 and pdns-server with pdns-backend-bind
@@ -98,22 +65,14 @@ var present = map[string]func() error{
 	},
 }
 
-// need skips a test if this machine does not meet a requirement, one of the keys of present. If the environment
-// variable NEARCAST_MUST_RUN, a comma-separated list, has the requirement, the test fails instead.
+// need skips a test if this machine does not meet a requirement, one of the keys of present. See lab.Need.
 func need(t testing.TB, what string) {
 	t.Helper()
 	usable, ok := present[what]
 	if !ok {
 		t.Fatalf("need %q: nobody knows what that is", what)
 	}
-	err := usable()
-	if err == nil {
-		return
-	}
-	if slices.Contains(strings.Split(os.Getenv("NEARCAST_MUST_RUN"), ","), what) {
-		t.Fatalf("needs %s, which NEARCAST_MUST_RUN says is here: %v", what, err)
-	}
-	t.Skipf("needs %s: %v", what, err)
+	lab.Need(t, what, usable())
 }
 
 // dockerProbe is the timeout for checking if docker runs.

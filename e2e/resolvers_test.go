@@ -11,6 +11,7 @@ import (
 
 	"github.com/miekg/dns"
 
+	"github.com/nearcast/nearcast/e2e/lab"
 	"github.com/nearcast/nearcast/internal/testhelp"
 )
 
@@ -129,7 +130,7 @@ func TestResolvers(t *testing.T) {
 			for _, a := range r.args {
 				args = append(args, strings.ReplaceAll(a, "FOLDER", folder))
 			}
-			stop := startCommand(t, r.name, n.command(r.name, args...), []string{"geo.example.com."}, n.asker(resolverAt))
+			stop := startCommand(t, r.name, n.Command(r.name, args...), []string{"geo.example.com."}, n.asker(resolverAt))
 			defer stop()
 			for _, c := range []struct {
 				name  string
@@ -144,7 +145,7 @@ func TestResolvers(t *testing.T) {
 				{"www.geo.example.com.", dns.TypeAAAA, "NOERROR"},
 				{"alias.geo.example.com.", dns.TypeA, "NOERROR 192.0.2.10"},
 			} {
-				m, err := n.ask(someClient, resolverAt, new(dns.Msg).SetQuestion(c.name, c.qtype))
+				m, err := n.Ask(someClient, resolverAt, new(dns.Msg).SetQuestion(c.name, c.qtype))
 				if got := lastData(m, err); !strings.HasPrefix(got, c.want) || c.want == "NOERROR" && got != c.want {
 					t.Errorf("%s %v: %s, want %s", c.name, dns.Type(c.qtype), got, c.want)
 				}
@@ -156,7 +157,7 @@ func TestResolvers(t *testing.T) {
 				before := n.queries(t)
 				var wrong atomic.Int64
 				n.each(clients, func(c netip.Addr) {
-					m, err := n.ask(c, resolverAt, new(dns.Msg).SetQuestion(name, dns.TypeA))
+					m, err := n.Ask(c, resolverAt, new(dns.Msg).SetQuestion(name, dns.TypeA))
 					if got, want := address(m, err), own[name][c]; got != want && wrong.Add(1) <= 10 {
 						t.Errorf("%s, client %v: %s, its region has %s", name, c, lastData(m, err), want)
 					}
@@ -201,9 +202,9 @@ func network24(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, 24).Maske
 // each calls f for all clients, a few at the same time.
 func (n *namespace) each(clients []netip.Addr, f func(netip.Addr)) {
 	var wg sync.WaitGroup
-	for i := range namespaceThreads {
+	for i := range lab.Threads {
 		wg.Go(func() {
-			for j := i; j < len(clients); j += namespaceThreads {
+			for j := i; j < len(clients); j += lab.Threads {
 				f(clients[j])
 			}
 		})

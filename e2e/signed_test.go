@@ -73,7 +73,7 @@ func TestValidators(t *testing.T) {
 	n.sameZone()
 	update := updateOf("+_acme-challenge.www 60 TXT token").SetTsig("acme.", dns.HmacSHA256, 300, time.Now().Unix())
 	n.until("the directors have the challenge", func() (ok bool) {
-		n.do(func() {
+		n.Do(func() {
 			r, _, err := (&dns.Client{TsigSecret: map[string]string{"acme.": updateSecret}}).Exchange(update.Copy(), ourServer.String()+":53")
 			ok = err == nil && r.Rcode == dns.RcodeSuccess
 		})
@@ -105,7 +105,7 @@ func TestValidators(t *testing.T) {
 		t.Logf("%s: %d clients, %d wrong answers", v.name, len(clients), wrong.Load())
 	}
 	n.write(n.dir, "delv.conf", "trust-anchors { "+regexp.MustCompile(`.*DNSKEY 257 3 13 (.*)\n`).ReplaceAllString(runIn(t, n.dir, "cat", "anchor"), `. static-key 257 3 13 "$1";`)+" };")
-	if out, _ := n.command("delv", "@"+resolverAt.String(), "-a", filepath.Join(n.dir, "delv.conf"), "pair."+signedZone).CombinedOutput(); !strings.Contains(string(out), "; fully validated") {
+	if out, _ := n.Command("delv", "@"+resolverAt.String(), "-a", filepath.Join(n.dir, "delv.conf"), "pair."+signedZone).CombinedOutput(); !strings.Contains(string(out), "; fully validated") {
 		t.Errorf("delv: %s", out)
 	}
 	if now := n.signatures(0); now != made {

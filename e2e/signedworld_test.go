@@ -111,7 +111,7 @@ www HTTPS 1 . alpn=h2 ipv4hint=0.0.0.0
 	}
 	for i, region := range []string{"us-east", "eu-west", "ap-south"} {
 		n.announce(i, "shop", "*.preview")
-		cmd := n.command(bin, "agent", "-c", filepath.Join(n.dir, "nearcast.yaml"), "--announce", filepath.Join(n.dir, fmt.Sprint("names-", i)), "--region", region, "--mesh", fmt.Sprint("127.0.0.1:", 7010+i))
+		cmd := n.Command(bin, "agent", "-c", filepath.Join(n.dir, "nearcast.yaml"), "--announce", filepath.Join(n.dir, fmt.Sprint("names-", i)), "--region", region, "--mesh", fmt.Sprint("127.0.0.1:", 7010+i))
 		startCommand(t, region, cmd, nil, nil)
 	}
 	n.waitRegions(3)
@@ -138,7 +138,7 @@ func (n *signedInternet) waitServed(name string) {
 	n.t.Helper()
 	for _, d := range signedDirectors {
 		n.until(name+" is served", func() bool {
-			return address(n.ask(someClient, d, new(dns.Msg).SetQuestion(name+".k8s."+signedZone, dns.TypeA))) != ""
+			return address(n.Ask(someClient, d, new(dns.Msg).SetQuestion(name+".k8s."+signedZone, dns.TypeA))) != ""
 		})
 	}
 }
@@ -160,7 +160,7 @@ func (n *signedInternet) setDS(records string) {
 		n.t.Fatal(err)
 	}
 	n.until("the root has the new version", func() bool {
-		return strings.Contains(lastData(n.ask(someClient, rootServer, new(dns.Msg).SetQuestion(".", dns.TypeSOA))), fmt.Sprintf("host.root. %d ", n.serial))
+		return strings.Contains(lastData(n.Ask(someClient, rootServer, new(dns.Msg).SetQuestion(".", dns.TypeSOA))), fmt.Sprintf("host.root. %d ", n.serial))
 	})
 }
 
@@ -177,7 +177,7 @@ func (n *signedInternet) copyKeys(d int) { runIn(n.t, n.dir, "cp", "-r", "keys",
 
 func (n *signedInternet) startDirector(d int) {
 	at := signedDirectors[d].String()
-	cmd := n.command(n.bin, "serve", "-c", filepath.Join(n.folder(d), "nearcast.yaml"), "--name", directorName(d), "--dns", at+":53", "--admin", at+":8053", "--mesh", fmt.Sprint("127.0.0.1:", 7000+d))
+	cmd := n.Command(n.bin, "serve", "-c", filepath.Join(n.folder(d), "nearcast.yaml"), "--name", directorName(d), "--dns", at+":53", "--admin", at+":8053", "--mesh", fmt.Sprint("127.0.0.1:", 7000+d))
 	cmd.Env = append(os.Environ(), "NEARCAST_CLOCK="+filepath.Join(n.folder(d), "clock"))
 	n.stops[d] = startCommand(n.t, directorName(d), cmd, []string{signedZone}, n.asker(signedDirectors[d]))
 }
@@ -188,7 +188,7 @@ func (n *signedInternet) setEndpoint(addr string, works bool) {
 		n.endpoints[addr].Close()
 		return
 	}
-	ln, err := n.listen("tcp4", addr+":80")
+	ln, err := n.Listen("tcp4", addr+":80")
 	if err != nil {
 		n.t.Fatal(err)
 	}
@@ -202,7 +202,7 @@ func (n *signedInternet) setEndpoint(addr string, works bool) {
 
 // run runs the program on the operator's machine.
 func (n *signedInternet) run(args ...string) (string, error) {
-	cmd := n.command(n.bin, args...)
+	cmd := n.Command(n.bin, args...)
 	cmd.Dir = n.dir
 	out, err := cmd.CombinedOutput()
 	return string(out), err
@@ -242,7 +242,7 @@ func (n *signedInternet) signatures(d int) int {
 
 // transfer returns the zone of a director.
 func (n *signedInternet) transfer(d int) string {
-	conn, err := n.dial("tcp4", signedDirectors[d].String()+":53")
+	conn, err := n.Dial("tcp4", signedDirectors[d].String()+":53")
 	if err != nil {
 		n.t.Fatal(err)
 	}
@@ -268,7 +268,7 @@ func (n *signedInternet) startValidators() (all []validating) {
 	key := strings.Join(strings.Fields(anchor)[slices.Index(strings.Fields(anchor), "13")+1:], "")
 	for i, r := range resolvers() {
 		addr, folder := netip.AddrFrom4([4]byte{44, 0, 4, byte(1 + i)}), n.t.TempDir()
-		n.ip(n.t, "addr replace "+addr.String()+"/32 dev lo")
+		n.IP(n.t, "addr replace "+addr.String()+"/32 dev lo")
 		n.write(folder, "root.hints", rootHints)
 		n.write(folder, "anchor", anchor)
 		n.write(folder, "anchor.lua", "readTrustAnchorsFromFile('FOLDER/anchor', 0)\n")
@@ -285,7 +285,7 @@ func (n *signedInternet) startValidators() (all []validating) {
 		for _, a := range r.args {
 			args = append(args, strings.ReplaceAll(a, "FOLDER", folder))
 		}
-		startCommand(n.t, r.name, n.command(r.name, args...), []string{signedZone}, n.asker(addr))
+		startCommand(n.t, r.name, n.Command(r.name, args...), []string{signedZone}, n.asker(addr))
 		all = append(all, validating{r, addr})
 	}
 	return all
@@ -293,7 +293,7 @@ func (n *signedInternet) startValidators() (all []validating) {
 
 // resolve asks a resolver. It returns the rcode, "secure" or "insecure", and the data of the answer's last record that is no signature.
 func (n *signedInternet) resolve(v validating, from netip.Addr, name string, qtype uint16) string {
-	m, err := n.ask(from, v.addr, new(dns.Msg).SetQuestion(name+"."+signedZone, qtype).SetEdns0(1232, true))
+	m, err := n.Ask(from, v.addr, new(dns.Msg).SetQuestion(name+"."+signedZone, qtype).SetEdns0(1232, true))
 	if err != nil {
 		return err.Error()
 	}

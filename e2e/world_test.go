@@ -16,13 +16,16 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/nearcast/nearcast/e2e/lab"
 )
 
-// A world is a mesh on a lan. Each region has a host with its agents and its endpoint. Each director has its own host,
+// A world is a mesh on a network with distances. Each region has a host with its agents and its endpoint. Each director has its own host,
 // with its clients. Directors and agents are real processes. The test itself provides the sockets of endpoints and
 // clients. Reports and orders are signed.
 type world struct {
-	*lan
+	*lab.Network
+	t     *testing.T
 	dir   string // has a folder for each node
 	bin   string
 	sites []site // the endpoints of places
@@ -45,6 +48,8 @@ var directorPlaces = [directors]int{usEast, euWest}
 func regionNet(region int) byte { return byte(region + 1) }
 func directorNet(d int) byte    { return byte(100 + d) }
 
+func networkOf(h *lab.Host) byte { return h.Addr.As4()[2] }
+
 func directorAt(d int) string      { return fmt.Sprintf("198.18.%d.1", directorNet(d)) }
 func agentAt(region, k int) string { return fmt.Sprintf("198.18.%d.%d", regionNet(region), k+1) }
 func endpointAt(region int) string { return fmt.Sprintf("198.18.%d.80", regionNet(region)) }
@@ -58,18 +63,18 @@ func agentName(region, k int) string { return fmt.Sprintf("agent-%s-%d", places[
 // newWorld creates a network and starts all nodes. It returns when every director answers each client with its region.
 func newWorld(t *testing.T, bin string, load int, outwards bool) *world {
 	t.Helper()
-	w := &world{lan: newLAN(t), dir: t.TempDir(), bin: bin, load: load, outwards: outwards, procs: map[string]*process{}}
+	w := &world{Network: lab.NewNetwork(t, len(places), distance), t: t, dir: t.TempDir(), bin: bin, load: load, outwards: outwards, procs: map[string]*process{}}
 	w.writeFiles()
 	w.addHosts()
 	if outwards {
-		w.firewall.Store(new(rule(w.oneWay)))
+		w.Firewall.Store(new(lab.Rule(w.oneWay)))
 	}
 	if err := errors.Join(os.Mkdir(w.disk(), 0o700), unix.Mount("tmpfs", w.disk(), "tmpfs", 0, diskSize)); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(w.close)
 	for r, p := range places {
-		site := newSite(w.t, w.at(endpointAt(r)), endpointAt(r))
+		site := newSite(w.t, w.At(endpointAt(r)), endpointAt(r))
 		w.sites = append(w.sites, site)
 		if err := errors.Join(site.start(), w.reportLoad(r)); err != nil {
 			t.Fatal(err)
@@ -104,14 +109,14 @@ func newWorld(t *testing.T, bin string, load int, outwards bool) *world {
 
 func (w *world) addHosts() {
 	for d := range directors {
-		w.add(directorName(d), directorPlaces[d], directorAt(d))
+		w.Add(directorName(d), directorPlaces[d], directorAt(d))
 	}
 	for r, p := range places {
 		var addrs []string
 		for k := range p.agents {
 			addrs = append(addrs, agentAt(r, k))
 		}
-		w.add(p.name, r, append(addrs, endpointAt(r))...) // agents use the first address as their source
+		w.Add(p.name, r, append(addrs, endpointAt(r))...) // agents use the first address as their source
 	}
 }
 
@@ -126,7 +131,7 @@ func (w *world) start(name, verb, addr string, args ...string) {
 	args = append([]string{verb, "-c", filepath.Join(w.path(name), "nearcast.yaml"), "--name", name, "--state", filepath.Join(w.disk(), name), "--mesh", addr + ":7946"}, args...)
 	cmd := exec.Command(w.bin, args...)
 	cmd.Env = append(os.Environ(), "NEARCAST_CLOCK="+w.clock(name)) // for the program with the adjustable clock
-	w.procs[name] = startProcess(w.t, w.path(name+".log"), cmd, w.at(addr).do)
+	w.procs[name] = startProcess(w.t, w.path(name+".log"), cmd, w.At(addr).Do)
 }
 
 func (w *world) startAgent(region, k int) {
@@ -147,11 +152,11 @@ func (w *world) isBehindFirewall(network byte) bool {
 }
 
 // oneWay matches what the firewalls drop: all UDP, and connections to agents.
-func (w *world) oneWay(from, to *host, p packet) bool {
-	if p.isUDP() {
-		return w.isBehindFirewall(from.network) || w.isBehindFirewall(to.network)
+func (w *world) oneWay(from, to *lab.Host, p lab.Packet) bool {
+	if p.IsUDP() {
+		return w.isBehindFirewall(networkOf(from)) || w.isBehindFirewall(networkOf(to))
 	}
-	return w.isBehindFirewall(to.network) && p.opensConnection() && p.to().String() != endpointAt(to.place)
+	return w.isBehindFirewall(networkOf(to)) && p.OpensConnection() && p.To().String() != endpointAt(to.Place)
 }
 
 func (w *world) startDirector(d int) {
@@ -181,20 +186,20 @@ func (w *world) signal(name string, sig syscall.Signal) {
 
 // verb runs a nearcast command for a director, on its host.
 func (w *world) verb(d int, args ...string) (string, error) {
-	out, err := w.at(directorAt(d)).command(w.bin, args...).CombinedOutput()
+	out, err := w.At(directorAt(d)).Command(w.bin, args...).CombinedOutput()
 	return string(out), err
 }
 
 // ask sends a query for a service to a director, as the client of one region.
 func (w *world) ask(d, client int, service string) answer {
 	return askOver(d, client, service, places[client].client, func() (net.Conn, error) {
-		return w.at(directorAt(d)).dial("udp4", directorAt(d)+":53")
+		return w.At(directorAt(d)).Dial("udp4", directorAt(d)+":53")
 	})
 }
 
 // whole tells if a director hears every region and has every node as a member.
 func (w *world) whole(d int) bool {
-	page, err := w.at(directorAt(d)).get("127.0.0.1:8053", "/api/v1/status")
+	page, err := (&namespace{w.At(directorAt(d)).Namespace}).get("127.0.0.1:8053", "/api/v1/status")
 	_, body, ok := strings.Cut(page, "\r\n\r\n")
 	var s status
 	if err != nil || !ok || json.Unmarshal([]byte(body), &s) != nil {
@@ -212,7 +217,7 @@ func (w *world) whole(d int) bool {
 // suppressed returns how many state changes of a region's endpoints flap damping has suppressed.
 func (w *world) suppressed(region int) (n int) {
 	w.t.Helper()
-	page, err := w.at(directorAt(0)).get("127.0.0.1:8053", "/metrics")
+	page, err := (&namespace{w.At(directorAt(0)).Namespace}).get("127.0.0.1:8053", "/metrics")
 	_, value, ok := strings.Cut(page, fmt.Sprintf("nearcast_region_suppressed_flips_total{region=%q} ", places[region].name))
 	if _, bad := fmt.Sscan(value, &n); err != nil || !ok || bad != nil {
 		w.t.Errorf("no count of suppressed flips: %v %v", err, bad)
