@@ -309,7 +309,8 @@ func (l *loaded) targets() []check.Target {
 func planEndpoints(targets []check.Target) (all []view.PlanEndpoint) {
 	for _, t := range targets {
 		all = append(all, view.PlanEndpoint{
-			ID: t.ID, Service: cmp.Or(t.Group, t.Service), Region: t.Region, Address: t.Endpoint, Checked: len(t.Checks) > 0, Remote: t.Remote(), Rising: t.Rising(),
+			ID: t.ID, Service: cmp.Or(t.Group, t.Service), Region: t.Region, Address: t.Endpoint, Checked: len(t.Checks) > 0, Remote: t.Remote(),
+			Rising: t.Rising(), Falling: t.Falling(),
 		})
 	}
 	return all

@@ -66,6 +66,7 @@ func (l *life) dial(ctx context.Context, network, address string) (net.Conn, err
 		}
 		after := 2 * s.net.trip(l.node.place, history.of.region)
 		history.lose(lost)
+		history.knock(finds.replies && !answered)
 		s.net.mu.Unlock()
 		if !answered {
 			after = wait

@@ -25,6 +25,8 @@ type history struct {
 	before []past    // the newest last
 	falls  int       // how often the endpoint started to fail
 	lossy  time.Time // when a check last lost more packets than its timeout allows
+
+	lostInARow int // attempts to connect
 }
 
 // A past is a result that was true until some time.
@@ -36,6 +38,16 @@ type past struct {
 // lose records how many packets a check has lost. After the second lost packet, it may fail with a timeout.
 func (h *history) lose(packets int) {
 	if packets > 1 {
+		h.lossy = time.Now()
+	}
+}
+
+// knock records if an attempt to connect lost a packet. A late check makes three more connections, and fails if all of them are lost.
+func (h *history) knock(lost bool) {
+	if h.lostInARow++; !lost {
+		h.lostInARow = 0
+	}
+	if h.lostInARow >= 3 {
 		h.lossy = time.Now()
 	}
 }

@@ -83,7 +83,7 @@ func (w *simWorld) plan(s schedule) *view.Plan {
 	p := &view.Plan{Witnesses: s.witnesses}
 	for _, t := range w.targets {
 		p.Endpoints = append(p.Endpoints, view.PlanEndpoint{
-			ID: t.ID, Service: t.Service, Region: t.Region, Address: t.Endpoint, Checked: len(t.Checks) > 0, Remote: t.Remote(), Rising: t.Rising(),
+			ID: t.ID, Service: t.Service, Region: t.Region, Address: t.Endpoint, Checked: len(t.Checks) > 0, Remote: t.Remote(), Rising: t.Rising(), Falling: t.Falling(),
 		})
 	}
 	for i := range s.regions {

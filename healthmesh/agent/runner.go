@@ -318,9 +318,10 @@ func (a *checker) runnerOf(ctx context.Context, s *checkedEndpoint, c check.Chec
 // start runs p for w until w is stopped.
 func (a *checker) start(ctx context.Context, w *checkRunner, p *check.Probe) {
 	ctx, w.stop = context.WithCancel(ctx)
-	slots, timeout := a.slots, adaptiveTimeout{least: p.Check.Timeout}
+	slots, run := a.slots, p.Run
 	if w.witness {
-		slots = a.witnessSlots
+		timeout := newAdaptiveTimeout(p.Check)
+		slots, run = a.witnessSlots, func(ctx context.Context) check.Outcome { return timeout.run(ctx, p) }
 	}
 	a.running.Go(func() {
 		wait := rand.N(min(p.Check.Interval, maxPhase))
@@ -331,15 +332,9 @@ func (a *checker) start(ctx context.Context, w *checkRunner, p *check.Probe) {
 				return
 			}
 			r := result{runner: w, began: time.Now()}
-			if w.witness {
-				p = p.WithTimeout(timeout.current())
-			}
-			r.Outcome = p.Run(ctx)
+			r.Outcome = run(ctx)
 			r.at = time.Now()
 			<-slots
-			if r.State == health.Up {
-				timeout.learn(r.at.Sub(r.began))
-			}
 			select {
 			case a.results <- r:
 			case <-ctx.Done():

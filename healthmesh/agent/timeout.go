@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"context"
 	"time"
 
 	"github.com/nearcast/nearcast/healthmesh/check"
@@ -17,12 +18,38 @@ const (
 
 // fromAfar returns a check as agents of other regions make it. It has no flap damping: only the region's own agents do that.
 func fromAfar(c check.Check) check.Check {
-	c.Timeout, c.Fall, c.HoldDown = max(c.Timeout, health.WitnessTimeout), max(c.Fall, witnessFall), 0
+	c.Fall, c.HoldDown = max(c.Fall, witnessFall), 0
 	return c
 }
 
 // An adaptiveTimeout learns how long the checks of an endpoint usually take, and how long to wait for them.
-type adaptiveTimeout struct{ least, usual time.Duration }
+type adaptiveTimeout struct {
+	least time.Duration
+	usual time.Duration
+	last  time.Duration // of the last check that succeeded
+	hasty int           // how many more checks may give up early
+}
+
+func newAdaptiveTimeout(c check.Check) *adaptiveTimeout {
+	return &adaptiveTimeout{least: max(c.Timeout, health.WitnessTimeout)}
+}
+
+// run checks once. The first checks after a success give up early if the endpoint is silent. Later ones wait for the whole timeout, because the way may have
+// become longer.
+func (a *adaptiveTimeout) run(ctx context.Context, p *check.Probe) (o check.Outcome) {
+	began, silence := time.Now(), p.Check.Silence()
+	if p = p.WithTimeout(a.current()); a.hasty > 0 {
+		a.hasty--
+		o = p.RunUnlessSilent(ctx, max(a.usual, a.last), silence)
+	} else {
+		o = p.Run(ctx)
+	}
+	if o.State == health.Up {
+		a.learn(time.Since(began))
+		a.hasty = p.Check.Fall
+	}
+	return o
+}
 
 func (a adaptiveTimeout) current() time.Duration {
 	return max(a.least, min(usualTimes*a.usual, maxAdaptiveTimeout))
@@ -31,4 +58,5 @@ func (a adaptiveTimeout) current() time.Duration {
 // learn takes the duration of a check that succeeded. The first one counts no more than others: it may have lost packets.
 func (a *adaptiveTimeout) learn(took time.Duration) {
 	a.usual += (took - a.usual) / usualWeight
+	a.last = took
 }

@@ -1,11 +1,14 @@
 package agent
 
 import (
+	"bufio"
 	"context"
 	"fmt"
 	"log/slog"
 	"net"
+	"net/http"
 	"os"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -29,7 +32,7 @@ func Test_a_witness_learns_how_long_to_wait(t *testing.T) {
 		{"slow", 500 * time.Millisecond, 2900 * time.Millisecond, 10 * time.Second},
 		{"the check itself waits longer", 30 * time.Second, 10 * time.Second, 30 * time.Second},
 	} {
-		wait := adaptiveTimeout{least: fromAfar(check.Check{Timeout: c.timeout}).Timeout}
+		wait := newAdaptiveTimeout(check.Check{Timeout: c.timeout})
 		for range 100 {
 			if c.takes > 0 {
 				wait.learn(c.takes)
@@ -76,6 +79,61 @@ func Test_a_check_that_a_cut_interrupts_counts_as_one_without_a_connection(t *te
 	}
 	// A busy server loses packets, too. So this does not hold for an agent of the endpoint's region.
 	expectStates(t, "an agent of the region", newCheckRunner(check.Check{Fall: 2, Rise: 2}, false), "up: success timeout; down: refused")
+}
+
+// A witness notices a cut network long before its timeout. Lost packets, a slow server and a longer way are no cut network.
+func Test_a_witness_gives_up_early_only_if_nothing_replies(t *testing.T) {
+	const near, never = 50 * time.Millisecond, time.Hour
+	for _, c := range []struct {
+		name     string
+		connects []time.Duration // how long each connection takes; the last one holds for all further ones
+		answers  time.Duration   // how long the server takes after that
+		want     string
+	}{
+		{"all is well", []time.Duration{near}, near, "up 100ms 1, up 100ms 1, up 100ms 1"},
+		{"the network is cut", []time.Duration{never}, 0, "unreachable 1s 4, unreachable 1s 4, unreachable 3s 1"},
+		{"it is cut after the check has connected", []time.Duration{near, never}, never, "unreachable 1s 4, unreachable 1s 4, unreachable 3s 1"},
+		{"three packets are lost", []time.Duration{time.Second + near, never, never, near}, near, "up 1.1s 4, up 100ms 1, up 100ms 1"},
+		{"the server is slow", []time.Duration{near}, 2 * time.Second, "up 2.05s 2, up 2.05s 1, up 2.05s 1"},
+		{"the server hangs", []time.Duration{near}, never, "down 3s 2, down 3s 2, down 3s 1"},
+		{"the way has become much longer", []time.Duration{1100 * time.Millisecond}, 1100 * time.Millisecond, "unreachable 1s 4, unreachable 1s 4, up 2.2s 1, up 2.2s 1"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var mu sync.Mutex
+			connects, answers, dials := []time.Duration{near}, near, 0
+			dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
+				mu.Lock()
+				connect, answer := connects[0], answers
+				connects, dials = connects[min(1, len(connects)-1):], dials+1
+				mu.Unlock()
+				if !sleep(ctx, connect) {
+					return nil, &net.OpError{Op: "dial", Err: ctx.Err()}
+				}
+				client, server := net.Pipe()
+				go func() {
+					defer server.Close()
+					if _, err := http.ReadRequest(bufio.NewReader(server)); err == nil && sleep(t.Context(), answer) {
+						fmt.Fprint(server, "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
+					}
+				}()
+				return client, nil
+			}
+			web := fromAfar(check.Check{Type: check.HTTP}.Validate("", func(string, any, string) {}))
+			probe, wait := check.NewProbe(check.Target{Service: "www.", Endpoint: "192.0.2.1"}, web, dial), newAdaptiveTimeout(web)
+			wait.run(t.Context(), probe)
+			connects, answers = c.connects, c.answers
+			var got []string // state, duration and connections of each check
+			for range strings.Count(c.want, ",") + 1 {
+				began, before := time.Now(), dials
+				o := wait.run(t.Context(), probe)
+				synctest.Wait()
+				got = append(got, fmt.Sprint(o.State, " ", time.Since(began), " ", dials-before))
+			}
+			if strings.Join(got, ", ") != c.want {
+				t.Errorf("%s: %s; want %s", c.name, strings.Join(got, ", "), c.want)
+			}
+		})
+	}
 }
 
 // A region with hundreds of endpoints goes dark. All of them are found out of reach as soon as one would be.
@@ -126,7 +184,7 @@ func Test_a_region_with_many_endpoints_goes_dark(t *testing.T) {
 		for count(health.Unreachable) < many && time.Since(began) < time.Minute {
 			time.Sleep(100 * time.Millisecond)
 		}
-		if took := time.Since(began); took > 2*health.WitnessTimeout+3*connects.Interval {
+		if took := time.Since(began); took > 2*connects.Silence()+connects.Interval*3/2 {
 			t.Errorf("after %v all are out of reach", took)
 		}
 		cancel()

@@ -26,6 +26,16 @@ func (t Target) Remote() bool {
 	return slices.ContainsFunc(t.Checks, func(c Check) bool { return c.Type != "" && !c.RunsProgram() })
 }
 
+// Falling returns how long before its report of a timeout an agent of another region has certainly lost the connection. Two checks have failed by then, and
+// the first one can have worked for half of its time.
+func (t Target) Falling() time.Duration {
+	shortest := health.WitnessTimeout
+	for _, c := range t.Checks {
+		shortest = min(shortest, c.Silence()*3/2)
+	}
+	return shortest
+}
+
 // Rising returns the longest time in which its region's agents notice that the endpoint works again.
 func (t Target) Rising() (longest time.Duration) {
 	for _, c := range t.Checks {

@@ -34,23 +34,24 @@ const Types = "http, https, http2, tcp, tls, dns, grpc, icmp or exec"
 
 // A kind is what is particular to a type of check.
 type kind struct {
-	port  int    // default; 0: it must be stated
-	keys  string // of a Check that it has, beside those that all have
-	probe func(p *Probe, ctx context.Context) (Outcome, error)
+	port    int    // default; 0: it must be stated
+	keys    string // of a Check that it has, beside those that all have
+	overTCP bool
+	probe   func(p *Probe, ctx context.Context) (Outcome, error)
 }
 
 const webKeys = "port method path host headers status body body_regexp "
 
 var kinds = map[string]kind{
-	HTTP:  {80, webKeys, (*Probe).http},
-	HTTPS: {443, webKeys + "verify", (*Probe).http},
-	HTTP2: {443, webKeys + "tls verify", (*Probe).http},
-	TCP:   {0, "port", (*Probe).tcp},
-	TLS:   {0, "port host verify", (*Probe).tls},
-	DNS:   {53, "port host", (*Probe).dns},
-	GRPC:  {0, "port host service tls verify", (*Probe).grpc},
-	ICMP:  {0, "", (*Probe).icmp},
-	Exec:  {0, "command", (*Probe).exec},
+	HTTP:  {80, webKeys, true, (*Probe).http},
+	HTTPS: {443, webKeys + "verify", true, (*Probe).http},
+	HTTP2: {443, webKeys + "tls verify", true, (*Probe).http},
+	TCP:   {0, "port", true, (*Probe).tcp},
+	TLS:   {0, "port host verify", true, (*Probe).tls},
+	DNS:   {53, "port host", false, (*Probe).dns},
+	GRPC:  {0, "port host service tls verify", true, (*Probe).grpc},
+	ICMP:  {0, "", false, (*Probe).icmp},
+	Exec:  {0, "command", false, (*Probe).exec},
 }
 
 func (k kind) has(key string) bool { return slices.Contains(strings.Fields(k.keys), key) }

@@ -56,6 +56,7 @@ type PlanEndpoint struct {
 	Checked bool          // the region's agents check it; otherwise it works as long as one of them is heard
 	Remote  bool          // agents of other regions can check it, too
 	Rising  time.Duration // the longest time in which the region's agents notice that it works again
+	Falling time.Duration // the shortest time in which other regions notice that it is silent; 0: health.WitnessTimeout
 
 	index int        // in the plan
 	addr  netip.Addr // of Address; invalid for a host name

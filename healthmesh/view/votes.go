@@ -206,7 +206,7 @@ func countVotes(byRegion map[string][]*KnownAgent, plan *Plan, lease time.Durati
 				switch c, connected := reached[t.family()]; {
 				case t.Region == a.Region:
 					p.own[t.index] = append(p.own[t.index], v)
-				case connected && (v.e.State != health.Unreachable || c.proves(v)):
+				case connected && (v.e.State != health.Unreachable || c.proves(t, v)):
 					p.others[t.index] = append(p.others[t.index], v)
 				case len(reached) == 0 || !a.neverReached(v.e):
 					p.isolated[t.index] = append(p.isolated[t.index], v)
@@ -302,8 +302,8 @@ const recheck = health.WitnessTimeout + 2*time.Second
 
 // proves says whether a vote for no connection is about the endpoint, and not about the agent's own network. The agent must have reached another endpoint
 // after this one failed. If it was cut off when this one failed, it must also have had the time to check it again.
-func (c connection) proves(v vote) bool {
-	return c.last >= lastCheck(v.e) && (c.since <= v.e.Since || v.p.Elapsed-c.since >= uint64(recheck.Milliseconds()))
+func (c connection) proves(t *PlanEndpoint, v vote) bool {
+	return c.last >= failedBy(t, v.e) && (c.since <= v.e.Since || v.p.Elapsed-c.since >= uint64(recheck.Milliseconds()))
 }
 
 // reachedFamilies returns the address families in which an agent gets a connection to endpoints of other regions.
@@ -327,10 +327,10 @@ func (a *KnownAgent) reachedFamilies(plan *Plan, lease time.Duration, now time.T
 	return reached
 }
 
-// lastCheck returns the latest possible start of the check that failed. A check that timed out began earlier than its result.
-func lastCheck(e *wire.ReportedEndpoint) uint64 {
+// failedBy returns a time at which the connection had already failed. A timeout is reported later than that.
+func failedBy(t *PlanEndpoint, e *wire.ReportedEndpoint) uint64 {
 	if e.Reason.Code == health.ReasonTimeout {
-		return e.Since - min(e.Since, uint64(health.WitnessTimeout.Milliseconds()))
+		return e.Since - min(e.Since, uint64(cmp.Or(t.Falling, health.WitnessTimeout).Milliseconds()))
 	}
 	return e.Since
 }
