@@ -89,6 +89,7 @@ type Forecast struct {
 	Moved   float64   `json:"moved"`   // part of the people who get another region than before, 0 to 1
 	Moves   []Move    `json:"moves"`   // the largest first
 	CutOff  float64   `json:"cut_off"` // part of the people who get a region that is down or drained, because they have no other, 0 to 1
+	Single  float64   `json:"single"`  // part of the people who get only one region in an answer, 0 to 1. Always 0 for a service with "answers: 1"
 }
 
 // Traffic is what one region gets.
@@ -115,12 +116,13 @@ type Answerer struct {
 	Region func(network uint64) string
 	only   bool            // all networks get the same region
 	cutOff bool            // none of the regions works
+	single bool            // each answer has only one region
 	sites  *geo.Preference // the places of the regions; nil: as in the service that the forecast is for
 }
 
 // Always is an answerer with one region.
 func Always(region string) Answerer {
-	return Answerer{Key: region, Region: func(uint64) string { return region }, only: true}
+	return Answerer{Key: region, Region: func(uint64) string { return region }, only: true, single: true}
 }
 
 // MainType returns the type of address that forecasts look at: A, or AAAA if the service has only IPv6 addresses.
@@ -153,10 +155,12 @@ func (s *Snapshot) Answerer(svc *zones.Service, c geo.Crowd) Answerer {
 			o.weight = 1
 		}
 	}
-	return Answerer{Key: ch, cutOff: ch.failOpen, sites: sites, Region: func(network uint64) string {
+	return Answerer{Key: ch, cutOff: ch.failOpen, single: len(ch.nearest()) == 1, sites: sites, Region: func(network uint64) string {
 		var p Pick
-		steady.pick(&p, network, 1, time.Time{})
-		return s.regionName(svc, p.Members[0])
+		steady.pick(&p, network, svc.Answers, time.Time{})
+		// Resolvers shuffle the addresses, so each region of an answer gets the same part of its clients.
+		luck := func(j uint16) float64 { return uniform(network, steady.options[slices.Index(ch.members, j)].seed) }
+		return s.regionName(svc, slices.MaxFunc(p.Members[:p.N], func(a, b uint16) int { return cmp.Compare(luck(a), luck(b)) }))
 	}}
 }
 
@@ -204,6 +208,9 @@ func (s *Snapshot) Compare(svc *zones.Service, crowds []geo.Crowd, before, after
 		}
 		if to.cutOff {
 			f.CutOff += c.People
+		}
+		if to.single && svc.Answers > 1 {
+			f.Single += c.People
 		}
 		km := distances(sites, c.Location)
 		kmBefore := km

@@ -384,6 +384,9 @@ func printForecasts(w io.Writer, all []*steer.Forecast, compared bool) {
 		if f.CutOff > 0 {
 			fmt.Fprintf(w, "%s of the people get a region that is down or drained, because they have no other\n", percent(f.CutOff))
 		}
+		if f.Single > 0 {
+			fmt.Fprintf(w, "%s of the people get only one region in an answer, because no other region shares its clients. See \"answers\" in docs/CONFIG.md\n", percent(f.Single))
+		}
 		for _, m := range f.Moves[:min(len(f.Moves), shownMoves)] {
 			fmt.Fprintf(w, "  %s  %s: from %s to %s\n", percent(m.People), m.Country, shownRegion(m.From), shownRegion(m.To))
 		}
@@ -416,5 +419,5 @@ func percent(part float64) string {
 }
 
 func sameForecast(a, b *steer.Forecast) bool {
-	return a.Moved == b.Moved && a.CutOff == b.CutOff && slices.Equal(a.Regions, b.Regions) && slices.Equal(a.Moves, b.Moves)
+	return a.Moved == b.Moved && a.CutOff == b.CutOff && a.Single == b.Single && slices.Equal(a.Regions, b.Regions) && slices.Equal(a.Moves, b.Moves)
 }
