@@ -1,0 +1,193 @@
+package felt
+
+import (
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+)
+
+const docs = "../../docs/"
+
+// publish prints some parts of docs/FAILOVER.md. With -update, it also writes them between their marks, and writes the files. The results of a test that
+// failed are written, too.
+func publish(t *testing.T, parts, files map[string]string) {
+	t.Helper()
+	page, err := os.ReadFile(docs + "FAILOVER.md")
+	if err != nil {
+		t.Error(err)
+	}
+	text := string(page)
+	for _, name := range slices.Sorted(maps.Keys(parts)) {
+		fmt.Printf("\n== %s\n\n%s\n", name, parts[name])
+		mark, end := "<!-- "+name+" -->\n", "<!-- end -->\n"
+		before, rest, _ := strings.Cut(text, mark)
+		if _, after, found := strings.Cut(rest, end); found {
+			text = before + mark + "\n" + parts[name] + "\n" + end + after
+		} else {
+			t.Errorf("FAILOVER.md lacks %q, or the %q after it", mark, end)
+		}
+	}
+	if !*update {
+		return
+	}
+	all := map[string]string{"FAILOVER.md": text}
+	maps.Copy(all, files)
+	for name, text := range all {
+		if err := os.WriteFile(docs+name, []byte(text), 0o644); err != nil {
+			t.Error(err)
+		}
+	}
+}
+
+// table returns a table in Markdown, with columns of equal width. The first row is the head. Rows can be shorter than it.
+func table(rows [][]string) string {
+	widths := make([]int, len(rows[0]))
+	for _, row := range rows {
+		for i, text := range row {
+			widths[i] = max(widths[i], len([]rune(text)))
+		}
+	}
+	var b strings.Builder
+	for n, row := range rows {
+		row = append(row, make([]string, len(widths)-len(row))...)
+		for i, text := range row {
+			fmt.Fprintf(&b, "| %-*s ", widths[i], text)
+		}
+		if b.WriteString("|\n"); n == 0 {
+			for _, width := range widths {
+				b.WriteString("|" + strings.Repeat("-", width+2))
+			}
+			b.WriteString("|\n")
+		}
+	}
+	return b.String()
+}
+
+func thousands(n int) string {
+	if n < 1000 {
+		return strconv.Itoa(n)
+	}
+	return fmt.Sprintf("%s,%03d", thousands(n/1000), n%1000)
+}
+
+// setupTable has a row for each setup.
+func setupTable(head []string, groups []group, cells func(setup) []string) string {
+	rows := [][]string{append([]string{""}, head...)}
+	for _, g := range groups {
+		rows = append(rows, []string{"**" + g.name + "**"})
+		for _, s := range g.setups {
+			rows = append(rows, append([]string{s.Name}, cells(s)...))
+		}
+	}
+	return table(rows)
+}
+
+func (all results) summary() string {
+	requests, late := 0, time.Duration(0)
+	for _, r := range all.records {
+		requests, late = requests+len(r.Requests), max(late, r.Late)
+	}
+	return fmt.Sprintf("%s requests together. Because the machine was busy, a request began up to %.1f s late.\n", thousands(requests), late.Seconds())
+}
+
+// faultTable says what each client felt of a fault.
+func (all results) faultTable(fault int, groups []group) string {
+	var head []string
+	for _, c := range all.clients {
+		head = append(head, c.name)
+	}
+	return setupTable(head, groups, func(s setup) (cells []string) {
+		for c := range all.clients {
+			cells = append(cells, all.cell(fault, s, c).String())
+		}
+		return cells
+	})
+}
+
+// resolverTable says what the users of each resolver felt of a fault. It has only clients without a cache.
+func (all results) resolverTable(fault int) string {
+	var head []string
+	for _, r := range all.resolvers {
+		head = append(head, r.name)
+	}
+	return setupTable(head, groups[:1], func(s setup) (cells []string) {
+		for r := range all.resolvers {
+			cells = append(cells, all.cellOf(fault, s, func(q request) bool { return q.User%len(all.resolvers) == r && !all.clients[q.Client].caches }).String())
+		}
+		return cells
+	})
+}
+
+// each returns a time for each run.
+func (all results) each(f func(record) time.Duration) (s spread) {
+	for _, r := range all.records {
+		s = append(s, f(r))
+	}
+	return s
+}
+
+// serverTable says how long the name servers gave out the region after each fault, and how far users went before the first fault.
+func (all results) serverTable() string {
+	order := []int{cutAt, unavailableAt, killedAt}
+	var head []string
+	for _, f := range order {
+		head = append(head, faults[f].name)
+	}
+	return setupTable(append(head, "round trip"), groups[:2], func(s setup) (cells []string) {
+		for _, f := range order {
+			cells = append(cells, all.each(func(r record) time.Duration {
+				return all.answered(r, s, r.Events[f].Begin, r.Events[f].End, func(given []place) bool { return slices.Contains(given, frankfurt) })
+			}).format(1))
+		}
+		var trips, requests int
+		for _, r := range all.records {
+			before := all.between(r, s, 0, r.Events[0].Begin, everyone)
+			for _, region := range regions {
+				n := count(before, func(q request) bool { return q.From == region.String() })
+				trips, requests = trips+n*places[region].roundTrips[vienna], requests+n
+			}
+		}
+		return append(cells, fmt.Sprintf("%.0f ms", float64(trips)/float64(requests)))
+	})
+}
+
+// returnTable says what happened after the ends of all faults.
+func (all results) returnTable() string {
+	return setupTable([]string{"in the answers after", "users are back after", "bad requests"}, groups[:2], func(s setup) []string {
+		var answers, users spread
+		bad := 0
+		for _, r := range all.records {
+			for _, e := range r.Events {
+				answers = append(answers, all.answered(r, s, e.End, e.Until, func(given []place) bool { return given != nil && !slices.Contains(given, frankfurt) }))
+				after := all.between(r, s, e.End, e.Until, everyone)
+				users = append(users, recovery(after, e.End, e.Until, func(q request) bool { return !all.isUsual(q) }))
+				bad += count(after, request.bad)
+			}
+		}
+		if s.Two { // they stay with one of their usual regions
+			return []string{answers.format(1), "", thousands(bad)}
+		}
+		return []string{answers.format(1), users.format(0), thousands(bad)}
+	})
+}
+
+// losses counts the cells of a group that nearcast won, and names those that it lost.
+func (all results) losses(g group) string {
+	cells, won := 0, 0
+	all.compare(g, func(_ string, ours, theirs cell) {
+		if cells++; ours.beats(theirs) && !theirs.beats(ours) {
+			won++
+		}
+	})
+	lost := all.lostCells(g)
+	text := fmt.Sprintf("- %s: the other servers have %d cells. nearcast was better in %d, and worse in %d.\n", g.name, cells, won, len(lost))
+	for _, name := range lost {
+		text += "  - Better than nearcast: " + name + "\n"
+	}
+	return text
+}
