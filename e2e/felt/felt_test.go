@@ -106,7 +106,8 @@ func TestShort(t *testing.T) {
 	r := startRun(t, p, 0)
 	r.suffer(cut, 0)
 	r.until(func() error { return r.checkBack(0) })
-	all := results{p, []record{r.finish()}}
+	all := results{plan: p}
+	all.add(r.finish())
 	t.Log("\n" + all.faultTable(0, []group{{"Short form", p.setups}}))
 	if c := all.cell(0, one, 0); c.failed == 0 || c.worst() == never {
 		t.Errorf("nearcast: %v. Want some failed requests, and then none", c)
@@ -126,7 +127,7 @@ func TestComparison(t *testing.T) {
 	}
 	for number := range *runs {
 		t.Run(fmt.Sprint("run ", number+1), func(t *testing.T) {
-			all.records = append(all.records, keptOr(t, number, func() record {
+			all.add(keptOr(t, number, func() record {
 				r := startRun(t, all.plan, number)
 				for _, f := range faults {
 					r.suffer(f, ttl+chromiumKeeps+10*time.Second)
@@ -218,7 +219,8 @@ func TestChromiumAlone(t *testing.T) {
 		f.lasts = chromiumKeeps + 20*time.Second
 		r.suffer(f, chromiumKeeps+15*time.Second)
 	}
-	all := results{p, []record{r.finish()}}
+	all := results{plan: p}
+	all.add(r.finish())
 	all.checkStart(t, all.records[0])
 	rows := [][]string{{"fault", p.clients[0].name, p.clients[1].name}}
 	for f, e := range r.Events {

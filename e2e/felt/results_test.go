@@ -15,6 +15,24 @@ type results struct {
 	records []record
 }
 
+// overloaded is how late the test itself must be with a request. Then it blames the machine for slow requests at that moment.
+const overloaded = 100 * time.Millisecond
+
+// add adds the record of a run. It excuses slow requests while the machine was overloaded, for all setups alike. It never excuses a request that failed.
+func (all *results) add(r record) {
+	var busy []time.Duration
+	for _, q := range r.Requests {
+		if (q.At-all.timeOf(q.User%all.users, q.Client))%all.every > overloaded {
+			busy = append(busy, q.At)
+		}
+	}
+	for i, q := range r.Requests {
+		next, _ := slices.BinarySearch(busy, q.At-slow)
+		r.Requests[i].excused = q.bad() && !q.failed() && next < len(busy) && busy[next] < q.At+q.Took
+	}
+	all.records = append(all.records, r)
+}
+
 const (
 	enough = 0.99             // users have recovered if this part of their requests is good
 	window = 10 * time.Second // in every period of this length

@@ -34,13 +34,14 @@ type request struct {
 	At, Took            time.Duration // At counts from the start of the run
 	Status              int           // 0: no response
 	From                string        // the region, or the error
+	excused             bool          // it was slow while the machine was overloaded
 }
 
 // slow is the time after which users notice that they wait.
 const slow = time.Second
 
 func (r request) failed() bool { return r.Status != 200 }
-func (r request) bad() bool    { return r.failed() || r.Took > slow }
+func (r request) bad() bool    { return r.failed() || r.Took > slow && !r.excused }
 
 // A probe is what a name server answered when it was asked directly.
 type probe struct {
@@ -60,7 +61,6 @@ type record struct {
 	Requests []request
 	Probes   []probe
 	Events   []event
-	Late     time.Duration // the most that the test was late with a request. It shows if the machine was too busy
 }
 
 // A run is a world whose users fetch the page again and again.
@@ -192,9 +192,8 @@ func (r *run) noteResult(line string) {
 
 // drive sends the requests of a program. The users take turns, and each one fetches the pages of all setups at the same moment.
 func (r *run) drive(ctx context.Context, p *program, number int) {
-	step := r.every / time.Duration(r.users)
 	for turn := 0; ; turn++ {
-		at := time.Duration(turn)*step + step*time.Duration(p.client)/time.Duration(len(r.clients))
+		at := r.timeOf(turn, p.client)
 		select {
 		case <-time.After(at - r.now()):
 		case <-ctx.Done():
@@ -209,7 +208,6 @@ func (r *run) drive(ctx context.Context, p *program, number int) {
 		}
 		line := strconv.Itoa(int(r.timeout.Seconds()))
 		r.mu.Lock()
-		r.Late = max(r.Late, r.now()-at)
 		for _, s := range p.setups {
 			line += fmt.Sprintf(" http://%s/?%d", r.setups[s].host(user), len(r.Requests))
 			r.Requests = append(r.Requests, request{Setup: s, Client: p.client, User: user, At: r.now()})
@@ -220,6 +218,11 @@ func (r *run) drive(ctx context.Context, p *program, number int) {
 			return
 		}
 	}
+}
+
+// timeOf returns when a client makes the requests of a turn. The first turns are those of the users in their order.
+func (p plan) timeOf(turn, client int) time.Duration {
+	return p.every * time.Duration(turn*len(p.clients)+client) / time.Duration(p.users*len(p.clients))
 }
 
 // beginOf returns when a user begins. Multiples of the golden ratio spread evenly, however many there are.

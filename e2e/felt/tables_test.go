@@ -88,11 +88,11 @@ func setupTable(head []string, groups []group, cells func(setup) []string) strin
 }
 
 func (all results) summary() string {
-	requests, late := 0, time.Duration(0)
+	requests, excused := 0, 0
 	for _, r := range all.records {
-		requests, late = requests+len(r.Requests), max(late, r.Late)
+		requests, excused = requests+len(r.Requests), excused+count(r.Requests, func(q request) bool { return q.excused })
 	}
-	return fmt.Sprintf("%s requests together. Because the machine was busy, a request began up to %.1f s late.\n", thousands(requests), late.Seconds())
+	return fmt.Sprintf("%s requests together. %s of them were slow while the test machine was overloaded, and do not count as slow.\n", thousands(requests), thousands(excused))
 }
 
 // faultTable says what each client felt of a fault.
@@ -163,6 +163,7 @@ func (all results) returnTable() string {
 		bad := 0
 		for _, r := range all.records {
 			for _, e := range r.Events {
+				e.Until -= all.timeout // later requests can run into the next fault
 				answers = append(answers, all.answered(r, s, e.End, e.Until, func(given []place) bool { return given != nil && !slices.Contains(given, frankfurt) }))
 				after := all.between(r, s, e.End, e.Until, everyone)
 				users = append(users, recovery(after, e.End, e.Until, func(q request) bool { return !all.isUsual(q) }))
