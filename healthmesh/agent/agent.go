@@ -33,7 +33,7 @@ type Options struct {
 // The bounds of an agent's work.
 const (
 	maxChecks    = 128         // checks of the own region that run at once: each has a socket
-	maxFarChecks = 1024        // the same of other regions: if a region with hundreds of endpoints goes dark, each check waits for seconds
+	maxFarChecks = 1024        // the same of other regions: if a region with hundreds of endpoints goes dark, each check waits for seconds, at first with four sockets
 	maxPhase     = time.Second // until the first check, so that checks are not in step
 	refresh      = time.Second // between two calls of Options.Alive. So often, the agent also publishes when its checks of other regions last succeeded
 )

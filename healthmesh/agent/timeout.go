@@ -26,7 +26,7 @@ func fromAfar(c check.Check) check.Check {
 type adaptiveTimeout struct {
 	least time.Duration
 	usual time.Duration
-	last  time.Duration // of the last check that succeeded
+	last  time.Duration // of the last check that got an answer
 	hasty int           // how many more checks may give up early
 }
 
@@ -34,7 +34,7 @@ func newAdaptiveTimeout(c check.Check) *adaptiveTimeout {
 	return &adaptiveTimeout{least: max(c.Timeout, health.WitnessTimeout)}
 }
 
-// run checks once. The first checks after a success give up early if the endpoint is silent. Later ones wait for the whole timeout, because the way may have
+// run checks once. The first checks after an answer give up early if the endpoint is silent. Later ones wait for the whole timeout, because the way may have
 // become longer.
 func (a *adaptiveTimeout) run(ctx context.Context, p *check.Probe) (o check.Outcome) {
 	began, silence := time.Now(), p.Check.Silence()
@@ -46,7 +46,9 @@ func (a *adaptiveTimeout) run(ctx context.Context, p *check.Probe) (o check.Outc
 	}
 	if o.State == health.Up {
 		a.learn(time.Since(began))
-		a.hasty = p.Check.Fall
+	}
+	if o.State == health.Up || o.State == health.Down && o.Reason.Code != health.ReasonTimeout {
+		a.last, a.hasty = time.Since(began), p.Check.Fall
 	}
 	return o
 }
@@ -58,5 +60,4 @@ func (a adaptiveTimeout) current() time.Duration {
 // learn takes the duration of a check that succeeded. The first one counts no more than others: it may have lost packets.
 func (a *adaptiveTimeout) learn(took time.Duration) {
 	a.usual += (took - a.usual) / usualWeight
-	a.last = took
 }

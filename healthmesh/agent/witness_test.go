@@ -92,7 +92,9 @@ func Test_a_witness_gives_up_early_only_if_nothing_replies(t *testing.T) {
 	}{
 		{"all is well", []time.Duration{near}, near, "up 100ms 1, up 100ms 1, up 100ms 1"},
 		{"the network is cut", []time.Duration{never}, 0, "unreachable 1s 4, unreachable 1s 4, unreachable 3s 1"},
-		{"it is cut after the check has connected", []time.Duration{near, never}, never, "unreachable 1s 4, unreachable 1s 4, unreachable 3s 1"},
+		{"it is cut after the check has connected", []time.Duration{near, never}, never, "down 1s 4, unreachable 1s 4, unreachable 3s 1"},
+		{"a slow server takes only one connection at a time", []time.Duration{near, never, never, never, near, never, never, never, near}, 2 * time.Second, "down 1s 4, down 1s 4, up 2.05s 1"},
+		{"the way has become longer", []time.Duration{750 * time.Millisecond}, 750 * time.Millisecond, "up 1.5s 4, up 1.5s 1"},
 		{"three packets are lost", []time.Duration{time.Second + near, never, never, near}, near, "up 1.1s 4, up 100ms 1, up 100ms 1"},
 		{"the server is slow", []time.Duration{near}, 2 * time.Second, "up 2.05s 2, up 2.05s 1, up 2.05s 1"},
 		{"the server hangs", []time.Duration{near}, never, "down 3s 2, down 3s 2, down 3s 1"},

@@ -74,14 +74,15 @@ func (p *Probe) WithTimeout(timeout time.Duration) *Probe {
 }
 
 // Run checks once. A failure before a connection is made finds the endpoint unreachable.
-func (p *Probe) Run(ctx context.Context) Outcome {
+func (p *Probe) Run(ctx context.Context) Outcome { return p.run(ctx, new(atomic.Bool)) }
+
+func (p *Probe) run(ctx context.Context, connected *atomic.Bool) Outcome {
 	ctx, cancel := context.WithTimeout(ctx, p.Check.Timeout)
 	defer cancel()
 	if p.web != nil {
 		defer p.web.CloseIdleConnections() // the client goes on to connect after the request has ended, to use the connection later
 	}
-	var connected atomic.Bool
-	o, err := kinds[p.Check.Type].probe(p, context.WithValue(ctx, connectedKey{}, &connected))
+	o, err := kinds[p.Check.Type].probe(p, context.WithValue(ctx, connectedKey{}, connected))
 	if err == nil {
 		return o
 	}

@@ -31,7 +31,9 @@ func (t Target) Remote() bool {
 func (t Target) Falling() time.Duration {
 	shortest := health.WitnessTimeout
 	for _, c := range t.Checks {
-		shortest = min(shortest, c.Silence()*3/2)
+		if c.mayBeSilent(t.Endpoint) {
+			shortest = min(shortest, c.Silence()*3/2)
+		}
 	}
 	return shortest
 }
