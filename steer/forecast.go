@@ -159,7 +159,7 @@ func (s *Snapshot) Answerer(svc *zones.Service, c geo.Crowd) Answerer {
 		var p Pick
 		steady.pick(&p, network, svc.Answers, time.Time{})
 		// Resolvers shuffle the addresses, so each region of an answer gets the same part of its clients.
-		luck := func(j uint16) float64 { return uniform(network, steady.options[slices.Index(ch.members, j)].seed) }
+		luck := func(j uint16) uint64 { return mix(mix(network, 1), steady.options[slices.Index(ch.members, j)].seed) } // independent of the pick
 		return s.regionName(svc, slices.MaxFunc(p.Members[:p.N], func(a, b uint16) int { return cmp.Compare(luck(a), luck(b)) }))
 	}}
 }
@@ -176,6 +176,7 @@ func (s *Snapshot) AnswererNow(svc *zones.Service, c geo.Crowd, now time.Time, p
 	regions := s.RegionsIn(svc, &p)
 	i := slices.IndexFunc(regions, func(r string) bool { return slices.Contains(preferred, r) })
 	a := Always(regions[max(i, 0)])
+	a.single = p.N == 1
 	a.cutOff = p.FailOpen && p.Members[0] != LastResort
 	return a
 }
