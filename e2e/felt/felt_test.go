@@ -53,11 +53,12 @@ var (
 	ours        = setup{Name: "nearcast", Server: nearcast, Label: "one"}
 	oursDefault = setup{Name: "nearcast, default checks", Server: nearcast, Label: "default", Default: true}
 	oursTwo     = setup{Name: "nearcast", Server: nearcast, Label: "two", Two: true}
+	oursShort   = setup{Name: "one region, TTL 2 s", Server: nearcast, Label: "short", TTL: 2}
 	gdnsdOne    = setup{Name: "gdnsd", Server: gdnsd, Label: "one"}
 	powerDNSOne = setup{Name: "PowerDNS", Server: powerDNS, Label: "one"}
 	roundRobin  = setup{Name: "round robin", Server: static, Label: "two", Two: true}
 
-	// groups are compared among themselves. The first setup of a group is that of nearcast.
+	// groups are compared among themselves.
 	groups = []group{
 		{"One region in each answer", []setup{ours, gdnsdOne, powerDNSOne, oursDefault}},
 		{"Two regions in each answer", []setup{
@@ -67,7 +68,7 @@ var (
 			roundRobin,
 		}},
 		{"Other settings of nearcast", []setup{
-			{Name: "one region, TTL 2 s", Server: nearcast, Label: "short", TTL: 2},
+			oursShort,
 			{Name: "one region, HTTPS records", Server: nearcast, Label: "https", HTTPS: true},
 			{Name: "two regions, also IPv6", Server: nearcast, Label: "ipv6", Two: true, IPv6: true},
 		}},
@@ -93,7 +94,7 @@ func usualPlan(setups ...setup) plan {
 	}
 }
 
-// The short form: curl and Unbound, while a region is cut off. Users of nearcast recover and come back. Users of round robin do not recover.
+// The short form: curl and Unbound, while a region is cut off. Users of nearcast recover and come back. Round robin goes on to give out the region. It prints times, but sets no close limit for them.
 func TestShort(t *testing.T) {
 	testhelp.Long(t)
 	needBasics(t)
@@ -109,11 +110,14 @@ func TestShort(t *testing.T) {
 	all := results{plan: p}
 	all.add(r.finish())
 	t.Log("\n" + all.faultTable(0, []group{{"Short form", p.setups}}))
-	if c := all.cell(0, one, 0); c.failed == 0 || c.worst() == never {
-		t.Errorf("nearcast: %v. Want some failed requests, and then none", c)
+	got, e := all.records[0], r.Events[0]
+	if last := recovery(all.between(got, one, e.Begin, e.End, everyone), e.Begin, e.End, request.failed); last == 0 || last == never {
+		t.Errorf("nearcast: %v. Want some failed requests, and then none", all.cell(0, one, 0))
 	}
-	if c := all.cell(0, plain, 0); c.worst() != never {
-		t.Errorf("round robin: %v. Want bad requests until the fault ends", c)
+	for s, stays := range map[setup]bool{one: false, plain: true} {
+		if out := all.answered(got, s, e.Begin, e.End, hasFrankfurt); (out == never) != stays {
+			t.Errorf("%s: Frankfurt stays in the answers for %s", s.Name, spread{out}.format(1))
+		}
 	}
 }
 
@@ -127,7 +131,7 @@ func TestComparison(t *testing.T) {
 	}
 	for number := range *runs {
 		t.Run(fmt.Sprint("run ", number+1), func(t *testing.T) {
-			all.add(keptOr(t, number, func() record {
+			got := keptOr(t, number, func() record {
 				r := startRun(t, all.plan, number)
 				for _, f := range faults {
 					r.suffer(f, ttl+chromiumKeeps+10*time.Second)
@@ -136,32 +140,43 @@ func TestComparison(t *testing.T) {
 					t.Error("no request used TLS, so Chromium did not read the HTTPS records")
 				}
 				return r.finish()
-			}))
-			all.checkStart(t, all.records[len(all.records)-1])
+			})
+			if got.Failed || !slices.Equal(got.Setups, all.setups) {
+				t.Fatal("this run had an error, or other setups. It is not in the tables")
+			}
+			all.checkStart(t, got)
+			all.add(got)
 		})
 	}
 	if len(all.records) == 0 {
 		return
 	}
 	publish(t, map[string]string{
-		"runs":      fmt.Sprintf("%d of %d runs came to their end. They had %s", len(all.records), *runs, all.summary()),
+		"runs":      fmt.Sprintf("%d of %d runs had no error, and are in the tables. They had %s", len(all.records), *runs, all.summary()),
 		"killed":    all.faultTable(killedAt, groups),
 		"503":       all.faultTable(unavailableAt, groups),
 		"cut":       all.faultTable(cutAt, groups),
 		"servers":   all.serverTable(),
 		"return":    all.returnTable(),
 		"resolvers": all.resolverTable(unavailableAt),
-		"losses":    all.losses(groups[0]) + all.losses(groups[1]),
+		"losses":    all.losses(groups[0], ours) + all.losses(groups[0], oursDefault) + all.losses(groups[1], oursTwo),
 	}, map[string]string{
 		"failover.svg":       all.plot(cutAt, unavailableAt, killedAt),
 		"failover-small.svg": all.plot(cutAt),
 	})
-	if lost := all.lostCells(groups[0]); len(lost) > 0 { // with two regions, resolvers shuffle the addresses, so chance decides some cells
+	if lost := all.lostCells(groups[0], ours); len(lost) > 0 { // with two regions, resolvers shuffle the addresses, so chance decides some cells
 		t.Errorf("another server was better in every run: %q", lost)
 	}
 	for _, browser := range []int{0, 1} {
-		if good := all.goodPart(cutAt, oursTwo, browser); good < enough {
-			t.Errorf("%s, two regions, one is cut off: %.1f %% of the requests succeed within %v", clients[browser].name, 100*good, slow)
+		if c := all.cell(cutAt, oursTwo, browser); c.requests == 0 || c.worst() > 0 {
+			t.Errorf("%s, two regions, one is cut off: %v. Want no bad requests", clients[browser].name, c)
+		}
+	}
+	for c, client := range clients {
+		for s, limit := range map[setup]time.Duration{oursDefault: notice + ttl + chromiumKeeps, oursShort: notice + chromiumKeeps} {
+			if got := all.cell(unavailableAt, s, c); got.failed == 0 || got.worst() > limit {
+				t.Errorf("%s, %s, status 503: %v. Want some failed requests, for at most %v", s.Name, client.name, got, limit)
+			}
 		}
 	}
 }
@@ -246,7 +261,7 @@ func TestHealthy(t *testing.T) {
 	needAll(t)
 	two := oursTwo
 	two.Name = "nearcast, two regions"
-	p := usualPlan(oursDefault, two, gdnsdOne, powerDNSOne)
+	p := usualPlan(ours, oursDefault, two, gdnsdOne, powerDNSOne)
 	p.timeout = 30 * time.Second // TCP needs some seconds after lost packets, and that is no failure of DNS
 	r := startRun(t, p, 0)
 	r.Cut(func(from, to *lab.Host, packet lab.Packet) bool {
@@ -256,7 +271,7 @@ func TestHealthy(t *testing.T) {
 	restarts := 0
 	for end := r.now() + *healthy; r.now() < end; restarts++ {
 		r.restart(r.nodes[restarts%len(r.nodes)])
-		time.Sleep(restartEvery)
+		r.sleep(restartEvery)
 	}
 	got := r.finish()
 	rows := [][]string{{"server", "requests", "failed", "sent to another region", "slow"}}

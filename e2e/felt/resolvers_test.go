@@ -71,6 +71,8 @@ func (w *world) startResolver(r resolver) {
 	})
 }
 
+var errNoAddress = errors.New("no address")
+
 // ask sends a query from the users' machine, and returns the addresses in the reply.
 func (w *world) ask(server, name string, qtype uint16) (addrs []string, err error) {
 	conn, err := w.home.Dial("udp", net.JoinHostPort(server, "53"))
@@ -86,7 +88,7 @@ func (w *world) ask(server, name string, qtype uint16) (addrs []string, err erro
 		addrs = append(addrs, dns.Field(rr, 1))
 	}
 	if len(addrs) == 0 {
-		return nil, fmt.Errorf("%s at %s: no address, %s", name, server, dns.RcodeToString[r.Rcode])
+		return nil, fmt.Errorf("%s at %s: %w, %s", name, server, errNoAddress, dns.RcodeToString[r.Rcode])
 	}
 	return addrs, nil
 }

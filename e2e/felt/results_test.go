@@ -158,11 +158,6 @@ func (all results) cellOf(fault int, s setup, which func(request) bool) (c cell)
 	return c
 }
 
-func (all results) goodPart(fault int, s setup, client int) float64 {
-	c := all.cell(fault, s, client)
-	return 1 - float64(c.failed+c.slow)/float64(c.requests)
-}
-
 // jitter is the most by which the starts of two requests differ that the plan has at the same moment.
 const jitter = 100 * time.Millisecond
 
@@ -177,26 +172,28 @@ func (c cell) beats(other cell) bool {
 }
 
 // compare calls f for each cell of another server in a group, with the same cell of nearcast.
-func (all results) compare(g group, f func(name string, ours, theirs cell)) {
+func (all results) compare(g group, with setup, f func(name string, ours, theirs cell)) {
 	for fault, e := range all.records[0].Events {
 		for c, client := range all.clients {
 			for _, peer := range g.setups {
 				if peer.Server != nearcast {
-					f(fmt.Sprintf("%s (%s; %s)", peer.Name, e.Fault, client.name), all.cell(fault, g.setups[0], c), all.cell(fault, peer, c))
+					f(fmt.Sprintf("%s (%s; %s)", peer.Name, e.Fault, client.name), all.cell(fault, with, c), all.cell(fault, peer, c))
 				}
 			}
 		}
 	}
 }
 
-func (all results) lostCells(g group) (lost []string) {
-	all.compare(g, func(name string, ours, theirs cell) {
+func (all results) lostCells(g group, with setup) (lost []string) {
+	all.compare(g, with, func(name string, ours, theirs cell) {
 		if theirs.beats(ours) {
 			lost = append(lost, name)
 		}
 	})
 	return lost
 }
+
+func hasFrankfurt(given []place) bool { return slices.Contains(given, frankfurt) }
 
 // answered returns how long after begin a name server last gave a wrong answer to a probe. If it still does so at end, it returns never.
 func (all results) answered(r record, s setup, begin, end time.Duration, wrong func([]place) bool) (last time.Duration) {

@@ -3,9 +3,12 @@ package felt
 import (
 	"bufio"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"math"
+	"os"
+	"os/signal"
 	"slices"
 	"strconv"
 	"strings"
@@ -58,6 +61,8 @@ type event struct {
 
 // A record has all that happened in a run.
 type record struct {
+	Setups   []setup
+	Failed   bool // the test found an error during the run
 	Requests []request
 	Probes   []probe
 	Events   []event
@@ -67,9 +72,10 @@ type record struct {
 type run struct {
 	*world
 	plan
-	began   time.Time
-	stop    context.CancelFunc
-	running sync.WaitGroup // goroutines that send
+	began       time.Time
+	interrupted <-chan struct{}
+	stop        context.CancelFunc
+	running     sync.WaitGroup // goroutines that send
 
 	mu sync.Mutex
 	record
@@ -78,7 +84,9 @@ type run struct {
 // startRun returns when all users have begun. Runs with different numbers have different times for the caches.
 func startRun(t *testing.T, p plan, number int) *run {
 	t.Helper()
-	r := &run{world: newWorld(t, p.setups, p.resolvers), plan: p}
+	interrupted, stopWatching := signal.NotifyContext(context.Background(), os.Interrupt)
+	t.Cleanup(stopWatching)
+	r := &run{world: newWorld(t, p.setups, p.resolvers), plan: p, interrupted: interrupted.Done()}
 	var programs []*program
 	for c, kind := range p.clients {
 		for s := range p.setups {
@@ -100,20 +108,33 @@ func startRun(t *testing.T, p plan, number int) *run {
 			r.running.Go(func() { r.watch(ctx, s, server) })
 		}
 	}
-	time.Sleep(p.resolverSpread + p.clientSpread + 2*p.every)
+	r.sleep(p.resolverSpread + p.clientSpread + 2*p.every)
 	return r
 }
 
 func (r *run) now() time.Duration { return time.Since(r.began) }
 
+// sleep lets the users go on. It ends the test before Ctrl-C or the timeout of "go test" can, because these would leave all programs running.
+func (r *run) sleep(d time.Duration) {
+	r.t.Helper()
+	if end, ok := r.t.Deadline(); ok && time.Until(end) < d+startTime {
+		r.t.Fatal("this test needs more time: add -timeout 3h")
+	}
+	select {
+	case <-time.After(d):
+	case <-r.interrupted:
+		r.t.Fatal("interrupted")
+	}
+}
+
 // suffer makes a fault, ends it, and goes on for some time.
 func (r *run) suffer(f fault, after time.Duration) {
 	e := event{Fault: f.name, Begin: r.now()}
 	f.begin(r.world)
-	time.Sleep(f.lasts)
+	r.sleep(f.lasts)
 	e.End = r.now()
 	f.end(r.world)
-	time.Sleep(after)
+	r.sleep(after)
 	e.Until = r.now()
 	r.Events = append(r.Events, e)
 }
@@ -131,6 +152,7 @@ func (r *run) finish() record {
 		}
 		return nil
 	})
+	r.Setups, r.Failed = r.setups, r.t.Failed()
 	return r.record
 }
 
@@ -243,7 +265,10 @@ const probeEvery = 200 * time.Millisecond
 func (r *run) watch(ctx context.Context, s int, server place) {
 	for ticks := time.Tick(probeEvery); ctx.Err() == nil; <-ticks {
 		at := r.now()
-		given, _ := r.answer(r.setups[s], server) // the name server restarts, or a packet is lost
+		given, err := r.answer(r.setups[s], server)
+		if errors.Is(err, errNoAddress) { // other errors mean that the name server restarts, or that a packet is lost
+			r.t.Error(r.setups[s].Name, err)
+		}
 		r.mu.Lock()
 		r.Probes = append(r.Probes, probe{s, at, given})
 		r.mu.Unlock()

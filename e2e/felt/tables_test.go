@@ -141,7 +141,7 @@ func (all results) serverTable() string {
 	return setupTable(append(head, "round trip"), groups[:2], func(s setup) (cells []string) {
 		for _, f := range order {
 			cells = append(cells, all.each(func(r record) time.Duration {
-				return all.answered(r, s, r.Events[f].Begin, r.Events[f].End, func(given []place) bool { return slices.Contains(given, frankfurt) })
+				return all.answered(r, s, r.Events[f].Begin, r.Events[f].End, hasFrankfurt)
 			}).format(1))
 		}
 		var trips, requests int
@@ -164,7 +164,7 @@ func (all results) returnTable() string {
 		for _, r := range all.records {
 			for _, e := range r.Events {
 				e.Until -= all.timeout // later requests can run into the next fault
-				answers = append(answers, all.answered(r, s, e.End, e.Until, func(given []place) bool { return given != nil && !slices.Contains(given, frankfurt) }))
+				answers = append(answers, all.answered(r, s, e.End, e.Until, func(given []place) bool { return given != nil && !hasFrankfurt(given) }))
 				after := all.between(r, s, e.End, e.Until, everyone)
 				users = append(users, recovery(after, e.End, e.Until, func(q request) bool { return !all.isUsual(q) }))
 				bad += count(after, request.bad)
@@ -178,17 +178,18 @@ func (all results) returnTable() string {
 }
 
 // losses counts the cells of a group that nearcast won, and names those that it lost.
-func (all results) losses(g group) string {
+func (all results) losses(g group, with setup) string {
 	cells, won := 0, 0
-	all.compare(g, func(_ string, ours, theirs cell) {
+	all.compare(g, with, func(_ string, ours, theirs cell) {
 		if cells++; ours.beats(theirs) && !theirs.beats(ours) {
 			won++
 		}
 	})
-	lost := all.lostCells(g)
-	text := fmt.Sprintf("- %s: the other servers have %d cells. nearcast was better in %d, and worse in %d.\n", g.name, cells, won, len(lost))
+	lost := all.lostCells(g, with)
+	text := fmt.Sprintf("- %s, row %q: of %d cells of other servers, it is better than %d, and worse than %d. The other %d are equal, or differ from run to run.\n",
+		g.name, with.Name, cells, won, len(lost), cells-won-len(lost))
 	for _, name := range lost {
-		text += "  - Better than nearcast: " + name + "\n"
+		text += "  - Worse than " + name + "\n"
 	}
 	return text
 }

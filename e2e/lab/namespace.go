@@ -25,8 +25,8 @@ type Namespace struct {
 // Threads is the number of simultaneous queries.
 const Threads = 4
 
-// timeout ends a query, or an attempt to connect.
-const timeout = 5 * time.Second
+// The timeouts of Ask and Dial. A resolver can need several round trips.
+const askTimeout, dialTimeout = 5 * time.Second, 2 * time.Second
 
 // AddNamespace creates a network with only a loopback interface. It is removed when the test ends.
 func AddNamespace(t *testing.T, name string) *Namespace {
@@ -106,7 +106,7 @@ func (n *Namespace) Ask(from, server netip.Addr, q *dns.Msg) (r *dns.Msg, err er
 			return
 		}
 		defer conn.Close()
-		client := &dns.Client{Timeout: timeout}
+		client := &dns.Client{Timeout: askTimeout}
 		r, _, err = client.ExchangeWithConn(q, &dns.Conn{Conn: conn})
 	})
 	return r, err
@@ -114,7 +114,7 @@ func (n *Namespace) Ask(from, server netip.Addr, q *dns.Msg) (r *dns.Msg, err er
 
 // Dial connects from the namespace. The connection can then be used from any thread.
 func (n *Namespace) Dial(network, addr string) (conn net.Conn, err error) {
-	n.Do(func() { conn, err = net.DialTimeout(network, addr, timeout) })
+	n.Do(func() { conn, err = net.DialTimeout(network, addr, dialTimeout) })
 	return conn, err
 }
 
