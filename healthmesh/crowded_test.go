@@ -30,6 +30,20 @@ func nodeOf(name, role, region string, host byte) memberlist.Node {
 	return memberlist.Node{Name: name, Addr: net.IPv4(192, 0, 2, host), Port: 7946, Meta: metaOf(role, region)}
 }
 
+// A director that restarts quickly has the numbers of fresh reports on its disk. If it called their agents silent, other directors would stop counting them.
+func TestANewDirectorCallsNoAgentSilent(t *testing.T) {
+	c := loopOf(t, Options{Name: "d", Role: roleDirector, Plan: planFor("a")})
+	start := c.reports.states.Start
+	c.reports.table.LearnNumbers([]wire.AgentNumber{{Region: "a", Agent: "a-1", Incarnation: 1, Sequence: 29}}, start)
+	c.gossip.meta.Store(new([]byte))
+	for after, want := range map[time.Duration]int{time.Second: 0, c.o.Config.Lease: 1} {
+		c.updatePushPull(start.Add(after))
+		if got := c.gossip.carried.Load().gone; len(got) != want {
+			t.Errorf("%v after its start, it calls these agents silent: %v. Want %d", after, got, want)
+		}
+	}
+}
+
 // If the usual reports fill all packets, reports with changes go first.
 func TestChangesGoBeforeBeats(t *testing.T) {
 	c := loopOf(t, Options{Name: "d", Role: roleDirector})

@@ -63,7 +63,10 @@ func (c *eventLoop) mergeReports(now time.Time) {
 func (c *eventLoop) updatePushPull(now time.Time) {
 	all := carried{parts: c.reports.table.Parts(), by: c.o.Identity, card: *c.gossip.meta.Load(), addr: c.membership.addr}
 	if c.plan.Load().ListsDirector(c.o.Identity) {
-		all.orders, all.gone = c.orders.NewestFirst(), c.reports.table.SilentNumbers(c.plan.Load(), now)
+		all.orders = c.orders.NewestFirst()
+		if now.Sub(c.reports.states.Start) >= c.o.Config.Lease { // until then, a number from disk can belong to a report that is still fresh
+			all.gone = c.reports.table.SilentNumbers(c.plan.Load(), now)
+		}
 	}
 	c.gossip.carried.Store(&all)
 }
