@@ -255,3 +255,24 @@ func TestClassify(t *testing.T) {
 		}
 	}
 }
+
+// Only checks over TCP of an address give up early.
+func TestFalling(t *testing.T) {
+	web, ping := Check{Type: HTTP, Timeout: 500 * time.Millisecond}, Check{Type: ICMP, Timeout: 500 * time.Millisecond}
+	for _, c := range []struct {
+		endpoint string
+		checks   []Check
+		want     time.Duration
+	}{
+		{"192.0.2.1", []Check{web}, 1500 * time.Millisecond},
+		{"192.0.2.1", []Check{ping, web}, 1500 * time.Millisecond},
+		{"192.0.2.1", []Check{{Type: TCP, Timeout: time.Millisecond}}, 750 * time.Millisecond},
+		{"192.0.2.1", []Check{{Type: TCP, Timeout: time.Minute}}, health.WitnessTimeout},
+		{"192.0.2.1", []Check{ping}, health.WitnessTimeout},
+		{"lb.example.com.", []Check{web}, health.WitnessTimeout},
+	} {
+		if got := (Target{Endpoint: c.endpoint, Checks: c.checks}).Falling(); got != c.want {
+			t.Errorf("%s, %+v: %v, want %v", c.endpoint, c.checks, got, c.want)
+		}
+	}
+}

@@ -104,3 +104,22 @@ func Test_one_sure_vote_does_not_cancel_the_votes_of_isolated_agents(t *testing.
 		step{6, "b: a=unreachable b=up c=up d=up, c: a=unreachable b=unreachable c=up d=unreachable, d: d=up", "a=unreachable b=up c=up d=up, silent: a"},
 	)
 }
+
+// A witness that reports a timeout must have reached another endpoint when this one had already failed. The earlier it gives up, the later this must be.
+func Test_a_timeout_counts_only_if_the_witness_was_not_cut_off(t *testing.T) {
+	silent := vote{e: &wire.ReportedEndpoint{State: health.Unreachable, Reason: health.Reason{Code: health.ReasonTimeout}, Since: 10_000}}
+	for _, c := range []struct {
+		falling time.Duration
+		reached uint64
+		want    bool
+	}{
+		{0, 6_900, false},
+		{0, 7_000, true},
+		{1500 * time.Millisecond, 8_000, false},
+		{1500 * time.Millisecond, 8_500, true},
+	} {
+		if got := (connection{last: c.reached}).proves(&PlanEndpoint{Falling: c.falling}, silent); got != c.want {
+			t.Errorf("%+v: %v", c, got)
+		}
+	}
+}
