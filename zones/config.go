@@ -104,8 +104,8 @@ type ServiceConfig struct {
 	// is 500 km away. Then all regions up to 750 km share the clients. Only with
 	// "steer: nearest". Optional, default 250.
 	BandKM *float64 `mapstructure:"band_km"`
-	// The most regions in one answer, 1 to 8. If one of them fails, many clients try the next address by themselves: see docs/FAILOVER.md. An answer has only regions
-	// that share the client. With "steer: nearest", band_km decides this. With "steer: failover", regions share no clients. "nearcast simulate" shows how many people
+	// The most regions in one answer, 1 to 8. If one of them fails, many clients try the next address by themselves: see docs/FAILOVER.md. With "steer: nearest", an answer
+	// has only regions that are at most band_km farther away than the nearest one. With "steer: failover", it has one region. "nearcast simulate" shows how many people
 	// still get only one region. Resolvers shuffle the addresses. So all regions of an answer get about the same part of its clients, whatever their capacity is.
 	// If the number is more than 1, do not list the same address in two regions. Optional, default 1.
 	Answers int `mapstructure:"answers"`

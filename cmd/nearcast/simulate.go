@@ -384,14 +384,14 @@ func printForecasts(w io.Writer, all []*steer.Forecast, compared bool) {
 		if f.CutOff > 0 {
 			fmt.Fprintf(w, "%s of the people get a region that is down or drained, because they have no other\n", percent(f.CutOff))
 		}
-		if f.Single > 0 {
-			fmt.Fprintf(w, "%s of the people get only one region in an answer, because no other region shares its clients. See \"answers\" in docs/CONFIG.md\n", percent(f.Single))
-		}
 		for _, m := range f.Moves[:min(len(f.Moves), shownMoves)] {
 			fmt.Fprintf(w, "  %s  %s: from %s to %s\n", percent(m.People), m.Country, shownRegion(m.From), shownRegion(m.To))
 		}
 		if more := len(f.Moves) - shownMoves; more > 0 {
 			fmt.Fprintf(w, "  and %d smaller moves\n", more)
+		}
+		if f.Single > 0 {
+			fmt.Fprintf(w, "%s of the people get only one region in an answer, although \"answers\" allows more. With \"steer: nearest\", a larger band_km gives them more\n", percent(f.Single))
 		}
 	}
 }

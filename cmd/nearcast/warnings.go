@@ -140,6 +140,7 @@ func (l *loaded) warnOfServices(d *document) {
 			l.warnOfSharedAddresses(d, key, l.Set.Services[n])
 			l.warnOfRules(d, key, l.Set.Services[n])
 			l.warnOfShares(d, key, l.Set.Services[n])
+			warnOfAnswers(d, key, l.Set.Services[n])
 			n++
 		}
 		if len(z.Challenges.Keys) > 0 && len(z.Transfer.Notify) > 0 {
@@ -172,6 +173,18 @@ func (l *loaded) warnOfRules(d *document, key string, svc *zones.Service) {
 		if unknown != nil {
 			d.warn(fmt.Sprintf("%s.rules[%d]", key, i), "no network in the geographic database is in "+list(unknown)+`. "nearcast geo lookup" shows the names for an address`)
 		}
+	}
+}
+
+// warnOfAnswers warns of a service for which several regions in one answer do not work as the operator may expect.
+func warnOfAnswers(d *document, key string, svc *zones.Service) {
+	unequal := slices.ContainsFunc(svc.Members, func(m zones.Member) bool { return m.Weight != svc.Members[0].Weight })
+	switch {
+	case svc.Answers == 1 || svc.Policy == zones.RoundRobin:
+	case svc.Policy == zones.Failover && svc.Rules == nil:
+		d.warn(key+".answers", `with "steer: failover", an answer always has one region. Remove this key`)
+	case unequal:
+		d.warn(key+".answers", `the regions have different capacities, but all regions of one answer get the same share of its clients. "nearcast simulate" shows the shares`)
 	}
 }
 

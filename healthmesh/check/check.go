@@ -56,7 +56,7 @@ type Check struct {
 	Command []string `mapstructure:"command"`
 	// Time between two checks, 100ms to 1h. Optional, default 1s.
 	Interval time.Duration `mapstructure:"interval"`
-	// Timeout of a check, 10ms to 1m. Optional, default 500ms. Agents of other regions are far away, so they have a longer timeout. It is four times as long as the check usually takes, but at least 3s and at most 10s. If their check is late, they try up to three more connections. If none of these gets a reply, they give up earlier: after twice this timeout, but at least 500ms. Agents that are very far away wait longer. So with the defaults, a network outage of about 2s removes a region from the answers. With a timeout of 2s, it takes about 6s.
+	// Timeout of a check, 10ms to 1m. Optional, default 500ms. Agents of other regions are far away, so they have a longer timeout. It is four times as long as the check usually takes, but at least 3s and at most 10s. If their check takes longer than usual, they try up to three more connections. If none of these gets a reply, they end the check early. They first wait for twice the value of this key, and for at least 500ms. So with the defaults, a network outage that lasts 2s can remove a region from the answers. With "timeout: 2s", it must last about 6s.
 	Timeout time.Duration `mapstructure:"timeout"`
 	// Number of failures in a row after which the endpoint is down, 1 to 10. Agents of other regions use at least 2.
 	// Optional, default 2.
