@@ -50,9 +50,9 @@ func needAll(t *testing.T) {
 
 // The setups. Unless the name says otherwise, each server checks as fast as its documentation allows.
 var (
-	ours        = setup{Name: "nearcast", Server: nearcast, Label: "one"}
+	ours        = setup{Name: "nearcast, fast checks", Server: nearcast, Label: "one"}
 	oursDefault = setup{Name: "nearcast, default checks", Server: nearcast, Label: "default", Default: true}
-	oursTwo     = setup{Name: "nearcast", Server: nearcast, Label: "two", Two: true}
+	oursTwo     = setup{Name: "nearcast, fast checks", Server: nearcast, Label: "two", Two: true}
 	oursShort   = setup{Name: "one region, TTL 2 s", Server: nearcast, Label: "short", TTL: 2}
 	gdnsdOne    = setup{Name: "gdnsd", Server: gdnsd, Label: "one"}
 	powerDNSOne = setup{Name: "PowerDNS", Server: powerDNS, Label: "one"}
@@ -67,7 +67,7 @@ var (
 			{Name: "PowerDNS", Server: powerDNS, Label: "two", Two: true},
 			roundRobin,
 		}},
-		{"Other settings of nearcast", []setup{
+		{"nearcast, fast checks, other settings", []setup{
 			oursShort,
 			{Name: "one region, HTTPS records", Server: nearcast, Label: "https", HTTPS: true},
 			{Name: "two regions, also IPv6", Server: nearcast, Label: "ipv6", Two: true, IPv6: true},
@@ -82,8 +82,9 @@ type group struct {
 
 const (
 	ttl           = 30 * time.Second
-	chromiumKeeps = 60 * time.Second // the least time for which Chromium keeps addresses
-	notice        = 3 * time.Second  // nearcast notices a fault within this time
+	chromiumKeeps = 60 * time.Second                     // the least time for which Chromium keeps addresses
+	notice        = 3 * time.Second                      // nearcast notices a fault within this time
+	afterFault    = ttl + chromiumKeeps + 10*time.Second // until the next one
 )
 
 // usualPlan has all resolvers and clients. No cache expires after a whole number of requests, so that jitter does not decide which request is the first with a new address.
@@ -116,7 +117,7 @@ func TestShort(t *testing.T) {
 	}
 	for s, stays := range map[setup]bool{one: false, plain: true} {
 		if out := all.answered(got, s, e.Begin, e.End, hasFrankfurt); (out == never) != stays {
-			t.Errorf("%s: Frankfurt stays in the answers for %s", s.Name, spread{out}.format(1))
+			t.Errorf("%s: Frankfurt stays in the answers for %s", s.Name, spread{out}.format(1, cut.lasts))
 		}
 	}
 }
@@ -134,7 +135,7 @@ func TestComparison(t *testing.T) {
 			got := keptOr(t, number, func() record {
 				r := startRun(t, all.plan, number)
 				for _, f := range faults {
-					r.suffer(f, ttl+chromiumKeeps+10*time.Second)
+					r.suffer(f, afterFault)
 				}
 				if r.endpoints[frankfurt].encrypted.Load() == 0 {
 					t.Error("no request used TLS, so Chromium did not read the HTTPS records")
@@ -152,7 +153,7 @@ func TestComparison(t *testing.T) {
 		return
 	}
 	publish(t, map[string]string{
-		"runs":      fmt.Sprintf("%d of %d runs had no error, and are in the tables. They had %s", len(all.records), *runs, all.summary()),
+		"runs":      fmt.Sprintf("The tables show %d of %d runs, with %s", len(all.records), *runs, all.summary()),
 		"killed":    all.faultTable(killedAt, groups),
 		"503":       all.faultTable(unavailableAt, groups),
 		"cut":       all.faultTable(cutAt, groups),
@@ -260,7 +261,7 @@ func TestHealthy(t *testing.T) {
 	testhelp.Long(t)
 	needAll(t)
 	two := oursTwo
-	two.Name = "nearcast, two regions"
+	two.Name = "nearcast, fast checks, two regions"
 	p := usualPlan(ours, oursDefault, two, gdnsdOne, powerDNSOne)
 	p.timeout = 30 * time.Second // TCP needs some seconds after lost packets, and that is no failure of DNS
 	r := startRun(t, p, 0)

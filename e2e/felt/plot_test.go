@@ -33,9 +33,9 @@ func (all results) plot(shown ...int) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %d %d" font-family="sans-serif" font-size="12">`+"\n",
 		marginLeft+2*(panelWidth+gapX), marginTop+len(shown)*(panelHeight+gapY)-gapY/2)
-	fmt.Fprintf(&b, `<rect width="100%%" height="100%%" fill="white"/><text x="%d" y="20" font-size="14" font-weight="bold">Requests that fail or are slow</text>`+"\n", marginLeft)
+	fmt.Fprintf(&b, `<rect width="100%%" height="100%%" fill="white"/><text x="%d" y="20" font-size="14" font-weight="bold">Failed or slow requests, all clients</text>`+"\n", marginLeft)
 	for i, pen := range pens {
-		x := marginLeft + 2*panelWidth + gapX - 110*(i+1)
+		x := marginLeft + 2*panelWidth + gapX - 102*(i+1)
 		fmt.Fprintf(&b, `<path d="M%d 16h24" %s/><text x="%d" y="20">%s</text>`+"\n", x, pen.style, x+30, pen.name)
 	}
 	for row, fault := range shown {
@@ -52,7 +52,7 @@ func (all results) drawPanel(b *strings.Builder, fault int, g group, withScale b
 	xOf := func(at time.Duration) float64 {
 		return panelWidth * float64(at+plotBefore) / float64(plotBefore+plotAfter)
 	}
-	fmt.Fprintf(b, `<text y="-10">%s; %s</text>`+"\n", g.name, faults[fault].name)
+	fmt.Fprintf(b, `<text y="-10">%s; %s at 0 s</text>`+"\n", g.name, faults[fault].name)
 	for percent := 0; percent <= 100; percent += 50 {
 		y := panelHeight * (100 - percent) / 100
 		if fmt.Fprintf(b, `<path d="M0 %dh%d" stroke="#ddd"/>`, y, panelWidth); withScale {

@@ -109,13 +109,15 @@ type spread []time.Duration
 
 func (s spread) worst() time.Duration { return slices.Max(s) }
 
-func (s spread) format(decimals int) string {
+// format shows the best and the worst time. watched is how long the test looked.
+func (s spread) format(decimals int, watched time.Duration) string {
 	least, most := fmt.Sprintf("%.*f", decimals, slices.Min(s).Seconds()), fmt.Sprintf("%.*f", decimals, s.worst().Seconds())
+	over := fmt.Sprintf("over %.0f s", (watched - window).Seconds())
 	switch {
 	case slices.Min(s) == never:
-		return "never"
+		return over
 	case s.worst() == never:
-		return least + " s–never"
+		return least + " s to " + over
 	case least == most:
 		return most + " s"
 	}
@@ -127,13 +129,14 @@ type cell struct {
 	spread                       // until they recovered
 	bad                    []int // requests in each run
 	requests, failed, slow int   // in all runs
+	watched                time.Duration
 }
 
 func (c cell) String() string {
 	if c.failed+c.slow == 0 {
-		return "none"
+		return "all good"
 	}
-	text := c.format(0)
+	text := c.format(0, c.watched)
 	if c.failed > 0 {
 		text += ", " + thousands(c.failed) + " failed"
 	}
@@ -151,6 +154,7 @@ func (all results) cellOf(fault int, s setup, which func(request) bool) (c cell)
 	for _, r := range all.records {
 		e := r.Events[fault]
 		requests := all.between(r, s, e.Begin, e.End, which)
+		c.watched = e.End - e.Begin
 		bad, failed := count(requests, request.bad), count(requests, request.failed)
 		c.spread, c.bad = append(c.spread, recovery(requests, e.Begin, e.End, request.bad)), append(c.bad, bad)
 		c.requests, c.failed, c.slow = c.requests+len(requests), c.failed+failed, c.slow+bad-failed

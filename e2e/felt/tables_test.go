@@ -92,7 +92,11 @@ func (all results) summary() string {
 	for _, r := range all.records {
 		requests, excused = requests+len(r.Requests), excused+count(r.Requests, func(q request) bool { return q.excused })
 	}
-	return fmt.Sprintf("%s requests together. %s of them were slow while the test machine was overloaded, and do not count as slow.\n", thousands(requests), thousands(excused))
+	text := thousands(requests) + " requests together."
+	if excused > 0 {
+		text += fmt.Sprintf(" The test machine was overloaded for a moment. %s requests were slow at that time, and count as good.", thousands(excused))
+	}
+	return text + "\n"
 }
 
 // faultTable says what each client felt of a fault.
@@ -106,7 +110,7 @@ func (all results) faultTable(fault int, groups []group) string {
 			cells = append(cells, all.cell(fault, s, c).String())
 		}
 		return cells
-	})
+	}) + fmt.Sprintf("\nEach cell has about %s requests.\n", thousands(all.cell(fault, groups[0].setups[0], 0).requests))
 }
 
 // resolverTable says what the users of each resolver felt of a fault. It has only clients without a cache.
@@ -142,7 +146,7 @@ func (all results) serverTable() string {
 		for _, f := range order {
 			cells = append(cells, all.each(func(r record) time.Duration {
 				return all.answered(r, s, r.Events[f].Begin, r.Events[f].End, hasFrankfurt)
-			}).format(1))
+			}).format(1, faults[f].lasts))
 		}
 		var trips, requests int
 		for _, r := range all.records {
@@ -158,9 +162,9 @@ func (all results) serverTable() string {
 
 // returnTable says what happened after the ends of all faults.
 func (all results) returnTable() string {
-	return setupTable([]string{"in the answers after", "users are back after", "bad requests"}, groups[:2], func(s setup) []string {
+	return setupTable([]string{"time until the answers have Frankfurt again", "time until users return", "bad requests"}, groups[:2], func(s setup) []string {
 		var answers, users spread
-		bad := 0
+		bad, watched := 0, afterFault-all.timeout
 		for _, r := range all.records {
 			for _, e := range r.Events {
 				e.Until -= all.timeout // later requests can run into the next fault
@@ -171,9 +175,9 @@ func (all results) returnTable() string {
 			}
 		}
 		if s.Two { // they stay with one of their usual regions
-			return []string{answers.format(1), "", thousands(bad)}
+			return []string{answers.format(1, watched), "(they stay)", thousands(bad)}
 		}
-		return []string{answers.format(1), users.format(0), thousands(bad)}
+		return []string{answers.format(1, watched), users.format(0, watched), thousands(bad)}
 	})
 }
 
@@ -186,7 +190,7 @@ func (all results) losses(g group, with setup) string {
 		}
 	})
 	lost := all.lostCells(g, with)
-	text := fmt.Sprintf("- %s, row %q: of %d cells of other servers, it is better than %d, and worse than %d. The other %d are equal, or differ from run to run.\n",
+	text := fmt.Sprintf("- %s, row %q: in %d comparisons, nearcast was better in %d and worse in %d. In the other %d, the results were equal, or differed from run to run.\n",
 		g.name, with.Name, cells, won, len(lost), cells-won-len(lost))
 	for _, name := range lost {
 		text += "  - Worse than " + name + "\n"
