@@ -391,7 +391,7 @@ func printForecasts(w io.Writer, all []*steer.Forecast, compared bool) {
 			fmt.Fprintf(w, "  and %d smaller moves\n", more)
 		}
 		if f.Single > 0 {
-			fmt.Fprintf(w, "%s of the people get only one region in an answer, although \"answers\" allows more. With \"steer: nearest\", a larger band_km gives them more\n", percent(f.Single))
+			fmt.Fprintf(w, "%s of the people get only one region in an answer, although \"answers\" allows more. With \"steer: nearest\", a larger band_km can give them more\n", percent(f.Single))
 		}
 	}
 }

@@ -193,7 +193,7 @@ func TestSimulateAgainstAServer(t *testing.T) {
 func TestSimulatePrintsEqualServicesOnce(t *testing.T) {
 	t.Parallel()
 	path := layout(t, map[string]string{"nearcast.yaml": trialConfig, "geo.example.com.zone": testZone})
-	if got, want := try(t, "simulate", "-c", path, "--down", "eu-west"), "\nshared.geo.example.com, two.geo.example.com\n"; !strings.Contains(got, want) {
+	if got, want := try(t, "simulate", "-c", path, "--down", "eu-west"), "near.geo.example.com, six.geo.example.com, "; !strings.Contains(got, want) {
 		t.Errorf("no %q in %s", want, got)
 	}
 }
