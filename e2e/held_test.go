@@ -50,7 +50,8 @@ func TestHeldConnections(t *testing.T) {
 		}
 	}
 	defer func() { close(stop); holding.Wait() }()
-	v.until("the attacker has opened what it can", func() bool { return ports[0].open.Load() >= held && ports[1].open.Load() >= held })
+	const nearlyAll = held * 9 / 10 // on a busy machine, some are always being replaced
+	v.until("the attacker has opened what it can", func() bool { return ports[0].open.Load() >= nearlyAll && ports[1].open.Load() >= nearlyAll })
 	client := 0
 	for begin := time.Now(); time.Since(begin) < holdTime; time.Sleep(clientPause) {
 		for i := range ports {
