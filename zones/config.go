@@ -106,7 +106,7 @@ type ServiceConfig struct {
 	BandKM *float64 `mapstructure:"band_km"`
 	// The most regions in one answer, 1 to 8. If one of them fails, many clients try the next address by themselves: see docs/FAILOVER.md. With "steer: nearest", an answer
 	// has only regions that are at most band_km farther away than the nearest one. With "steer: failover", it has one region. "nearcast simulate" shows how many people
-	// still get only one region. Resolvers shuffle the addresses. So all regions of an answer get about the same part of its clients, whatever their capacity is.
+	// still get only one region. Resolvers shuffle the addresses. So all regions of an answer get about the same part of its clients. Their capacities do not matter.
 	// If the number is more than 1, do not list the same address in two regions. Optional, default 1.
 	Answers int `mapstructure:"answers"`
 	// on or off: does the client subnet (RFC 7871) in a query choose the region? If off, the address of the resolver always chooses it. Optional, default on.

@@ -140,7 +140,7 @@ func (w *world) printLogs() {
 	}
 }
 
-// startTime is how long a program may need to start, while many others start beside it.
+// startTime is how long a program may need to start, while many others start at the same time.
 const startTime = 2 * time.Minute
 
 // until waits until problem returns nil.
@@ -245,7 +245,7 @@ var (
 		func(w *world) { w.Heal() }}
 )
 
-// faults are those of TestComparison, in their order. The cut is the last one, because all browsers renew their addresses at the same time after it.
+// TestComparison makes these faults, in this order. The cut is the last one, because all browsers renew their addresses at the same time after it.
 var faults = []fault{killedAt: killed, unavailableAt: unavailable, cutAt: cutOff}
 
 const (

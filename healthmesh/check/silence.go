@@ -29,7 +29,7 @@ func (c Check) mayBeSilent(endpoint string) bool {
 }
 
 // RunUnlessSilent checks once, as Run does. usual is how long the check usually takes. If it takes longer, the probe tries some more connections. If none
-// of them gets a reply, the check fails before its timeout, but not before silence.
+// of them gets a reply, the check fails early. It always waits for at least silence.
 func (p *Probe) RunUnlessSilent(ctx context.Context, usual, silence time.Duration) Outcome {
 	if !p.Check.mayBeSilent(p.target.Endpoint) {
 		return p.Run(ctx)
@@ -58,7 +58,7 @@ func (p *Probe) isSilent(ctx context.Context, usual, silence time.Duration, conn
 	defer dials.Wait()
 	ctx, end := context.WithCancel(ctx)
 	defer end()
-	wait := func(d time.Duration) bool { // each wait begins anew, so a busy machine makes none of them shorter
+	wait := func(d time.Duration) bool { // each wait has its own timer, so a busy machine makes none of them shorter
 		select {
 		case <-time.After(d):
 			return ctx.Err() == nil
