@@ -14,7 +14,7 @@ import (
 	"github.com/nearcast/nearcast/steer"
 )
 
-// What two regions in each answer cost in distance, for the people of the world.
+// Two regions in each answer send the people of the world farther. This test prints how much farther.
 func TestDistance(t *testing.T) {
 	testhelp.Long(t)
 	bin := filepath.Join(t.TempDir(), "nearcast")

@@ -1,5 +1,5 @@
-// Package felt measures failover as users feel it: real clients fetch a page again and again, through real resolvers, while a region fails.
-// docs/FAILOVER.md has the results, and says how to run it.
+// Package felt measures failover as users feel it. Real clients fetch a page again and again, through real resolvers, while a region fails.
+// The page docs/FAILOVER.md has the results, and says how to run it.
 package felt
 
 import (

@@ -242,7 +242,7 @@ func (r *run) drive(ctx context.Context, p *program, number int) {
 	}
 }
 
-// timeOf returns when a client makes the requests of a turn. The first turns are those of the users in their order.
+// timeOf returns when a client makes the requests of a turn. User 0 has turn 0, user 1 has turn 1, and so on.
 func (p plan) timeOf(turn, client int) time.Duration {
 	return p.every * time.Duration(turn*len(p.clients)+client) / time.Duration(p.users*len(p.clients))
 }
