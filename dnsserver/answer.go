@@ -8,6 +8,7 @@ import (
 
 	"github.com/miekg/dns"
 
+	"github.com/nearcast/nearcast/dnsserver/udp"
 	"github.com/nearcast/nearcast/healthmesh/view"
 	"github.com/nearcast/nearcast/steer"
 	"github.com/nearcast/nearcast/zones"
@@ -40,8 +41,8 @@ func (b *BatchContext) note(svc *zones.Service, p *steer.Pick) {
 
 // The limits for the size of a reply, in octets.
 const (
-	plainUDP = 512   // without EDNS (RFC 1035, section 4.2.1); also the least size with EDNS (RFC 6891, section 6.2.3)
-	maxUDP   = 1232  // fits the smallest IPv6 packet of 1280, so no reply is fragmented
+	plainUDP = 512 // without EDNS (RFC 1035, section 4.2.1); also the least size with EDNS (RFC 6891, section 6.2.3)
+	maxUDP   = udp.MaxReply
 	maxTCP   = 65535 // the largest number in the length field before the message
 )
 

@@ -247,10 +247,11 @@ func TestFastWayTakesWhatIsPlain(t *testing.T) {
 // An answer has one CNAME, even if the service may have several regions in an answer.
 func TestOneCNAME(t *testing.T) {
 	s := build(t, services(), nil)
-	m := &Meter{}
+	m := newMeter()
 	b := Answer(nil, ask(t, "cdns A"), resolver, UDP, s, m)
 	answers := 0
-	m.Each(func(_, _ string, _ Transport, _ uint64) {}, func(_, _ string, _ uint64) {}, func(_, _ string, n uint64) { answers += int(n) }, nil)
+	m.flush()
+	m.counters.each(func(_, _ string, _ Transport, _ uint64) {}, func(_, _ string, _ uint64) {}, func(_, _ string, n uint64) { answers += int(n) }, nil)
 	if r := parse(t, b); len(r.Answer) != 1 || answers != 1 {
 		t.Errorf("%d regions counted for %s", answers, brief(r))
 	}

@@ -4,13 +4,14 @@ import (
 	"crypto/tls"
 	"errors"
 	"net"
-	"runtime"
 	"time"
+
+	"github.com/nearcast/nearcast/dnsserver/udp"
 )
 
 // maxHandshakes returns how many TLS handshakes may use a core at the same time. A handshake costs the client nearly nothing, but
 // the server about a millisecond. This leaves half of the cores to queries, for any number of handshakes.
-func maxHandshakes() int { return max(1, runtime.GOMAXPROCS(0)/2) }
+func maxHandshakes() int { return max(1, udp.Cores()/2) }
 
 var errBusy = errors.New("too many TLS handshakes")
 

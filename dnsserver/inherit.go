@@ -87,8 +87,8 @@ func (s *Server) Sockets() ([]syscall.RawConn, error) {
 		raw, err := c.SyscallConn()
 		all, errs = append(all, raw), append(errs, err)
 	}
-	for _, w := range s.udp {
-		add(w.conn)
+	for _, socket := range s.sockets {
+		add(socket.File)
 	}
 	for _, l := range s.tcp {
 		add(l.ln)

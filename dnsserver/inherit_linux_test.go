@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/miekg/dns"
+	"golang.org/x/sys/unix"
 )
 
 // Queries that come between two processes wait in the sockets, and the second process answers them.
@@ -24,8 +25,9 @@ func TestQueriesWaitInInheritedSockets(t *testing.T) {
 		}
 		files = append(files, f)
 	}
-	for _, w := range first.udp {
-		keep(w.conn.File())
+	for _, socket := range first.sockets {
+		fd, err := unix.Dup(socket.FD())
+		keep(os.NewFile(uintptr(fd), "udp"), err)
 	}
 	for _, l := range first.tcp {
 		keep(l.ln.File())

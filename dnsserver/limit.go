@@ -17,6 +17,7 @@ const (
 	classReferral
 	classError
 	classes
+	classFlood = classes // all queries of a network during a flood: see knownSources.trusts
 )
 
 func (c class) String() string { return [...]string{"positive", "negative", "referral", "error"}[c] }

@@ -1,8 +1,10 @@
 package dnsserver
 
 import (
+	"cmp"
 	"sync"
 	"sync/atomic"
+	"weak"
 
 	"github.com/miekg/dns"
 
@@ -10,7 +12,7 @@ import (
 	"github.com/nearcast/nearcast/zones"
 )
 
-// maxGone is the most counters of each kind that a meter keeps for names that a reload removed. So an operator can
+// maxGone is the most counters of each kind that a server keeps for names that a reload removed. So an operator can
 // remove a large zone and restore it, and its counters do not go backwards.
 const maxGone = 1024
 
@@ -32,27 +34,30 @@ var zoneRcodes = [...]int{
 
 const otherRcode = len(zoneRcodes)
 
-// A Meter counts the answers of one worker. Only this worker writes it, and Each may read it from any goroutine. The
-// zero Meter is ready to use. A nil Meter counts nothing.
+// counters has the numbers of a server's answers. All workers share it.
 //
 // Types and transports are only counted over all zones, and rcodes also for each zone. There may be 100,000 zones, and
-// each takes 64 octets here and a few series of metrics, for all possible queries. Counters belong to names, so that
-// they survive reloads. A table for the set in use finds them by position.
-type Meter struct {
-	queries  queryCounts
+// each takes 64 octets here and a few series of metrics, for all possible queries.
+type counters struct {
+	queries  [len(countedTypes) + 1][rcodes][transports]atomic.Uint64
 	notifies [rcodes]atomic.Uint64 // the same queries, only those that are a NOTIFY
-	set      *zones.Set            // the set to which zones and services belong; like these, only for the worker
-	zones    []zoneCounts          // by Zone.Index
-	services []serviceCounts       // by Service.Index
 	outside  zoneCounts            // queries outside of all zones
 
-	mu       sync.Mutex             // guards the fields that change with the set
-	gone     map[string]*zoneCounts // of zones that are no longer in the set
+	making        sync.Mutex // held while a table is made
+	newest, older atomic.Pointer[counterTable]
+}
+
+// A counterTable finds the counters of one set by position. Counters belong to names, so the table of the next set has the same ones. It is immutable.
+type counterTable struct {
+	set      weak.Pointer[zones.Set] // an older table must not keep its set in memory
+	zones    []*zoneCounts           // by Zone.Index
+	services []serviceCounts         // by Service.Index
+
+	// The same counters by name, and some whose names are no longer in the set.
+	inZone   map[string]*zoneCounts
 	answers  map[answerKey]*atomic.Uint64
 	failOpen map[string]*atomic.Uint64
 }
-
-type queryCounts [len(countedTypes) + 1][rcodes][transports]atomic.Uint64
 
 type zoneCounts [len(zoneRcodes) + 1]atomic.Uint64
 
@@ -63,24 +68,64 @@ type serviceCounts struct {
 	failOpen *atomic.Uint64
 }
 
+// A Meter counts the answers of one goroutine, and adds them to the shared counters in flush. If all workers changed the counters with each query, their memory would
+// move from core to core each time. A nil Meter counts nothing.
+type Meter struct {
+	counters *counters
+	set      *zones.Set // of table; nil after flush
+	table    *counterTable
+	tallies  [2 + regionTallies]tally // of a type, a zone, and regions
+}
+
+const regionTallies = 8 // few services have more regions
+
+// A tally is a number that is not yet added to its counter.
+type tally struct {
+	counter *atomic.Uint64
+	n       uint64
+}
+
+func (t *tally) add(counter *atomic.Uint64) {
+	if t.counter != counter {
+		t.flush()
+		t.counter = counter
+	}
+	t.n++
+}
+
+func (t *tally) flush() {
+	if t.n > 0 {
+		t.counter.Add(t.n)
+		t.n = 0
+	}
+}
+
+func (c *counters) meter() Meter { return Meter{counters: c} }
+
+func (m *Meter) flush() {
+	for i := range m.tallies {
+		m.tallies[i].flush()
+	}
+	m.set = nil
+}
+
 // query counts a query with the rcode of its reply. z is nil if the name is in no zone.
 func (m *Meter) query(set *zones.Set, z *zones.Zone, qtype uint16, rcode int, t Transport) {
 	if m == nil {
 		return
 	}
-	m.use(set)
-	c := &m.outside
+	c := &m.counters.outside
 	if z != nil {
-		c = &m.zones[z.Index]
+		c = m.tableOf(set).zones[z.Index]
 	}
-	c[rcodeIndex(rcode)].Add(1)
-	m.queries[typeIndex(qtype)][rcode][t].Add(1)
+	m.tallies[0].add(&m.counters.queries[typeIndex(qtype)][rcode][t])
+	m.tallies[1].add(&c[rcodeIndex(rcode)])
 }
 
 // notify counts a NOTIFY with the rcode of its reply.
 func (m *Meter) notify(rcode int) {
 	if m != nil {
-		m.notifies[rcode].Add(1)
+		m.counters.notifies[rcode].Add(1)
 	}
 }
 
@@ -89,16 +134,29 @@ func (m *Meter) answer(set *zones.Set, r *result) {
 	if m == nil || r.service == nil {
 		return
 	}
-	m.use(set)
-	c := &m.services[r.service.Index]
-	for i := range r.pick.N {
-		if r.pick.Sets[i] != nil && r.pick.Members[i] != steer.LastResort {
-			c.answers[r.pick.Members[i]].Add(1)
+	c := &m.tableOf(set).services[r.service.Index]
+	for i, member := range r.pick.Members[:r.pick.N] {
+		if r.pick.Sets[i] != nil && member != steer.LastResort {
+			m.tallies[2+member%regionTallies].add(c.answers[member])
 		}
 	}
 	if r.pick.FailOpen {
 		c.failOpen.Add(1)
 	}
+}
+
+func (m *Meter) tableOf(set *zones.Set) *counterTable {
+	if m.set != set {
+		m.set, m.table = set, m.counters.tableOf(set)
+	}
+	return m.table
+}
+
+// one counts a single query, for callers without a meter.
+func (c *counters) one(set *zones.Set, z *zones.Zone, qtype uint16, rcode int, t Transport) {
+	m := c.meter()
+	m.query(set, z, qtype, rcode, t)
+	m.flush()
 }
 
 func typeIndex(qtype uint16) int {
@@ -119,64 +177,60 @@ func rcodeIndex(rcode int) int {
 	return otherRcode
 }
 
-// use makes the tables for a set, once after each reload.
-func (m *Meter) use(set *zones.Set) {
-	if m.set == set {
-		return
+// tableOf returns the table for a set. To make it can take 50 ms, so Server.Expect does that before a worker needs it.
+func (c *counters) tableOf(set *zones.Set) *counterTable {
+	if t := c.find(set); t != nil {
+		return t
 	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	had, answers, failOpen := m.byZone(), map[answerKey]*atomic.Uint64{}, map[string]*atomic.Uint64{}
-	m.set, m.zones, m.services = set, make([]zoneCounts, len(set.Zones)), nil
+	c.making.Lock()
+	defer c.making.Unlock()
+	if t := c.find(set); t != nil {
+		return t
+	}
+	before := c.current()
+	t := before.next(set)
+	c.older.Store(before)
+	c.newest.Store(t)
+	return t
+}
+
+func (c *counters) find(set *zones.Set) *counterTable {
+	if t := c.newest.Load(); t != nil && t.set.Value() == set {
+		return t
+	}
+	if t := c.older.Load(); t != nil && t.set.Value() == set {
+		return t
+	}
+	return nil
+}
+
+func (c *counters) current() *counterTable { return cmp.Or(c.newest.Load(), &counterTable{}) }
+
+// next returns the table for another set.
+func (t *counterTable) next(set *zones.Set) *counterTable {
+	n := &counterTable{
+		set: weak.Make(set), zones: make([]*zoneCounts, len(set.Zones)),
+		inZone: make(map[string]*zoneCounts, len(set.Zones)), answers: map[answerKey]*atomic.Uint64{}, failOpen: map[string]*atomic.Uint64{},
+	}
 	for i, z := range set.Zones {
-		if c := had[z.Name]; c != nil {
-			m.zones[i].copyFrom(c)
-			delete(had, z.Name)
-		}
+		n.zones[i] = counter(n.inZone, t.inZone, z.Name)
 	}
 	for _, svc := range set.Services {
-		c := serviceCounts{failOpen: counter(failOpen, m.failOpen, svc.HealthName())}
+		c := serviceCounts{failOpen: counter(n.failOpen, t.failOpen, svc.HealthName())}
 		for _, member := range svc.Members {
-			key := answerKey{svc.HealthName(), set.Regions[member.Region].Name}
-			c.answers = append(c.answers, counter(answers, m.answers, key))
+			c.answers = append(c.answers, counter(n.answers, t.answers, answerKey{svc.HealthName(), set.Regions[member.Region].Name}))
 		}
-		m.services = append(m.services, c)
+		n.services = append(n.services, c)
 	}
-	m.gone = map[string]*zoneCounts{}
-	for name, c := range had {
-		if len(m.gone) == maxGone {
-			break
-		}
-		m.gone[name] = new(zoneCounts) // a copy, because c would keep its whole old table in memory
-		m.gone[name].copyFrom(c)
-	}
-	keepGone(answers, m.answers)
-	keepGone(failOpen, m.failOpen)
-	m.answers, m.failOpen = answers, failOpen
-}
-
-// byZone returns the counters of all zones by name, including removed ones.
-func (m *Meter) byZone() map[string]*zoneCounts {
-	all := map[string]*zoneCounts{}
-	for name, c := range m.gone {
-		all[name] = c
-	}
-	for i := range m.zones {
-		all[m.set.Zones[i].Name] = &m.zones[i]
-	}
-	return all
-}
-
-// copyFrom copies the values of counters that are no longer in use.
-func (c *zoneCounts) copyFrom(from *zoneCounts) {
-	for i := range c {
-		c[i].Store(from[i].Load())
-	}
+	keepGone(n.inZone, t.inZone)
+	keepGone(n.answers, t.answers)
+	keepGone(n.failOpen, t.failOpen)
+	return n
 }
 
 // counter copies the counter of a key from from to to. If there is none, it makes a new one.
 func counter[K comparable, V any](to, from map[K]*V, key K) *V {
-	c := from[key]
+	c := cmp.Or(to[key], from[key])
 	if c == nil {
 		c = new(V)
 	}
@@ -195,36 +249,35 @@ func keepGone[K comparable, V any](to, from map[K]*V) {
 	}
 }
 
-// Each calls its arguments for every counter that is not zero:
+// each calls its arguments for every counter that is not zero:
 //   - query: queries by type, rcode and transport
 //   - inZone: the same queries by zone and rcode; zone is "" for queries in no zone
 //   - answer: regions in answers
 //   - failOpen: answers that failed open
 //
-// zone, service and region are names, the first two absolute. Each may be called from any goroutine.
-func (m *Meter) Each(query func(qtype, rcode string, t Transport, n uint64), inZone func(zone, rcode string, n uint64), answer func(service, region string, n uint64), failOpen func(service string, n uint64)) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	for i := range m.queries {
-		for j := range m.queries[i] {
-			for t := range m.queries[i][j] {
-				if n := m.queries[i][j][t].Load(); n > 0 {
+// zone, service and region are names, the first two absolute.
+func (c *counters) each(query func(qtype, rcode string, t Transport, n uint64), inZone func(zone, rcode string, n uint64), answer func(service, region string, n uint64), failOpen func(service string, n uint64)) {
+	table := c.current()
+	for i := range c.queries {
+		for j := range c.queries[i] {
+			for t := range c.queries[i][j] {
+				if n := c.queries[i][j][t].Load(); n > 0 {
 					query(typeName(i), rcodeName(j), Transport(t), n)
 				}
 			}
 		}
 	}
-	m.outside.each("", inZone)
-	for zone, c := range m.byZone() {
-		c.each(zone, inZone)
+	c.outside.each("", inZone)
+	for zone, counts := range table.inZone {
+		counts.each(zone, inZone)
 	}
-	for key, c := range m.answers {
-		if n := c.Load(); n > 0 {
+	for key, count := range table.answers {
+		if n := count.Load(); n > 0 {
 			answer(key.service, key.region, n)
 		}
 	}
-	for service, c := range m.failOpen {
-		if n := c.Load(); n > 0 {
+	for service, count := range table.failOpen {
+		if n := count.Load(); n > 0 {
 			failOpen(service, n)
 		}
 	}

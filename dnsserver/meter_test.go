@@ -11,10 +11,13 @@ import (
 	"github.com/nearcast/nearcast/zones"
 )
 
+func newMeter() *Meter { return &Meter{counters: &counters{}} }
+
 // counts describes a meter's counters.
 func counts(m *Meter) string {
 	all := map[string]uint64{}
-	m.Each(func(qtype, rcode string, t Transport, n uint64) {
+	m.flush()
+	m.counters.each(func(qtype, rcode string, t Transport, n uint64) {
 		all[fmt.Sprint("query ", qtype, " ", rcode, " ", t)] += n
 	}, func(zone, rcode string, n uint64) {
 		all[fmt.Sprint("zone ", zone, " ", rcode)] += n
@@ -32,7 +35,7 @@ func counts(m *Meter) string {
 
 func TestMeter(t *testing.T) {
 	s := build(t, services(), nil)
-	m := &Meter{}
+	m := newMeter()
 	for _, query := range []string{
 		"ns1 A", "ns1 A", "gone AAAA", "ns1 TYPE65280", "example.com. A", "www.example.org. A", "www A +version=1",
 		"both A", "four AAAA", "down A", "downhop A", "alias A",
@@ -69,7 +72,7 @@ zone geo.example.com. NXDOMAIN: 1`
 func TestMeterKeepsCountersOverReloads(t *testing.T) {
 	all := services()
 	full, less := build(t, all, nil), build(t, all[1:], nil)
-	m := &Meter{}
+	m := newMeter()
 	for range 2 {
 		Answer(nil, ask(t, "www A"), resolver, UDP, full, m)
 		Answer(nil, ask(t, "four A"), resolver, UDP, less, m)
@@ -82,25 +85,25 @@ func TestMeterKeepsCountersOverReloads(t *testing.T) {
 
 // Names that reloads removed do not fill the memory.
 func TestMeterIsBounded(t *testing.T) {
-	m := &Meter{}
+	m := newMeter()
 	for generation := range 3 {
 		set := &zones.Set{}
 		for i := range maxGone {
 			set.Zones = append(set.Zones, &zones.Zone{Index: i, Name: fmt.Sprintf("z%d-%d.", generation, i)})
 		}
 		m.query(set, set.Zones[0], 1, 0, UDP)
-		if len(m.gone) > maxGone {
-			t.Fatalf("%d zones that are gone counted after reload %d", len(m.gone), generation)
+		if gone := len(m.table.inZone) - len(set.Zones); gone > maxGone {
+			t.Fatalf("%d zones that are gone counted after reload %d", gone, generation)
 		}
 	}
 }
 
-// Counters of restored zones continue, and a zone takes as much memory as the comment of Meter says.
+// Counters of restored zones continue, and a zone takes as much memory as the comment of counters says.
 func TestMeterOfManyZones(t *testing.T) {
 	if n := unsafe.Sizeof(zoneCounts{}); n != 64 {
 		t.Errorf("a zone costs %d octets", n)
 	}
-	m := &Meter{}
+	m := newMeter()
 	a, b := &zones.Set{Zones: []*zones.Zone{{Name: "a."}, {Name: "b.", Index: 1}}}, &zones.Set{Zones: []*zones.Zone{{Name: "b."}}}
 	for range 2 {
 		m.query(a, a.Zones[0], 1, 0, UDP)
@@ -116,7 +119,7 @@ func TestMeterOfManyZones(t *testing.T) {
 func TestMeterIsReadWhileWritten(t *testing.T) {
 	all := services()
 	sets := []*zones.Set{build(t, all, nil).Snapshot.Set, build(t, all[1:], nil).Snapshot.Set}
-	m := &Meter{}
+	m := newMeter()
 	const queries = 2000
 	done := make(chan struct{})
 	go func() {
@@ -124,11 +127,12 @@ func TestMeterIsReadWhileWritten(t *testing.T) {
 		for i := range queries {
 			set := sets[i/100%2]
 			m.query(set, set.Zones[0], 1, 0, UDP)
+			m.flush()
 		}
 	}()
 	last := uint64(0)
 	read := func() {
-		m.Each(func(_, _ string, _ Transport, _ uint64) {}, func(_, _ string, n uint64) {
+		m.counters.each(func(_, _ string, _ Transport, _ uint64) {}, func(_, _ string, n uint64) {
 			if n < last {
 				t.Errorf("%d after %d", n, last)
 			}

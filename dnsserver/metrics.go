@@ -43,14 +43,8 @@ var (
 
 // Answers returns how many regions answers had since the start.
 func (s *Server) Answers() (n uint64) {
-	count := func(m *Meter) {
-		m.Each(func(string, string, Transport, uint64) {}, func(string, string, uint64) {}, func(_, _ string, answers uint64) { n += answers }, func(string, uint64) {})
-	}
-	for _, w := range s.udp {
-		count(&w.meter)
-	}
-	for i := range s.tcpMeters {
-		count(&s.tcpMeters[i].Meter)
+	for _, count := range s.counters.current().answers {
+		n += count.Load()
 	}
 	return n
 }
@@ -62,42 +56,28 @@ func (s *Server) Describe(ch chan<- *prometheus.Desc) {
 	}
 }
 
-// Collect implements prometheus.Collector. It sums the meters of all workers.
+// Collect implements prometheus.Collector.
 func (s *Server) Collect(ch chan<- prometheus.Metric) {
-	sum := map[*prometheus.Desc]map[[3]string]uint64{queriesDesc: {}, typesDesc: {}, answersDesc: {}, failOpenDesc: {}, notifiesDesc: {}}
-	add := func(m *Meter) {
-		m.Each(
-			func(qtype, rcode string, t Transport, n uint64) {
-				sum[typesDesc][[3]string{qtype, rcode, t.String()}] += n
-			},
-			func(zone, rcode string, n uint64) { sum[queriesDesc][[3]string{zone, rcode}] += n },
-			func(service, region string, n uint64) { sum[answersDesc][[3]string{service, region}] += n },
-			func(service string, n uint64) { sum[failOpenDesc][[3]string{service}] += n },
-		)
-		for rcode := range m.notifies {
-			if n := m.notifies[rcode].Load(); n > 0 {
-				sum[notifiesDesc][[3]string{rcodeName(rcode)}] += n
-			}
+	count := func(desc *prometheus.Desc, n uint64, labels ...string) {
+		ch <- prometheus.MustNewConstMetric(desc, prometheus.CounterValue, float64(n), labels...)
+	}
+	s.counters.each(
+		func(qtype, rcode string, t Transport, n uint64) { count(typesDesc, n, qtype, rcode, t.String()) },
+		func(zone, rcode string, n uint64) { count(queriesDesc, n, zone, rcode) },
+		func(service, region string, n uint64) { count(answersDesc, n, service, region) },
+		func(service string, n uint64) { count(failOpenDesc, n, service) },
+	)
+	for rcode := range s.counters.notifies {
+		if n := s.counters.notifies[rcode].Load(); n > 0 {
+			count(notifiesDesc, n, rcodeName(rcode))
 		}
 	}
-	for _, w := range s.udp {
-		add(&w.meter)
-	}
-	for i := range s.tcpMeters {
-		add(&s.tcpMeters[i].Meter)
-	}
-	labels := map[*prometheus.Desc]int{queriesDesc: 2, typesDesc: 3, answersDesc: 2, failOpenDesc: 1, notifiesDesc: 1}
-	for desc, counts := range sum {
-		for l, n := range counts {
-			ch <- prometheus.MustNewConstMetric(desc, prometheus.CounterValue, float64(n), l[:labels[desc]]...)
-		}
-	}
-	for c := range causes {
-		ch <- prometheus.MustNewConstMetric(droppedDesc, prometheus.CounterValue, float64(s.dropped[c].Load()), c.String())
+	for c := noCause + 1; c < causes; c++ {
+		count(droppedDesc, s.dropped[c].Load(), c.String())
 	}
 	for c := range classes {
 		for a := slip; a < actions; a++ {
-			ch <- prometheus.MustNewConstMetric(limitedDesc, prometheus.CounterValue, float64(s.limiter.counted[c][a].Load()), c.String(), a.String())
+			count(limitedDesc, s.limiter.counted[c][a].Load(), c.String(), a.String())
 		}
 	}
 	for _, z := range s.o.Snapshot().Set.Zones {

@@ -156,12 +156,12 @@ func TestNotified(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		meter := &Meter{}
+		meter := newMeter()
 		r := parse(t, Answer(nil, b, netip.MustParseAddr(c.from), UDP, s, meter))
 		if r.Rcode != c.rcode || r.Opcode != dns.OpcodeNotify || (len(told) == 1 && told[0] == "geo.example.com.") != c.told {
 			t.Errorf("%s: %s, told %v", name, dns.RcodeToString[r.Rcode], told)
 		}
-		if n := meter.notifies[c.rcode].Load(); n != 1 {
+		if n := meter.counters.notifies[c.rcode].Load(); n != 1 {
 			t.Errorf("%s: counted %d times", name, n)
 		}
 	}

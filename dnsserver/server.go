@@ -5,11 +5,11 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"hash/maphash"
 	"log/slog"
 	"net"
 	"net/netip"
 	"os"
-	"runtime"
 	"runtime/debug"
 	"slices"
 	"strconv"
@@ -20,6 +20,7 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
+	"github.com/nearcast/nearcast/dnsserver/udp"
 	"github.com/nearcast/nearcast/healthmesh/health"
 	"github.com/nearcast/nearcast/healthmesh/view"
 	"github.com/nearcast/nearcast/internal/loglimit"
@@ -30,8 +31,8 @@ import (
 
 // The limits of a server.
 const (
-	maxWorkers  = 64              // UDP sockets of one address: more than one for each core gains nothing, and few machines have more cores
-	maxQuery    = 4096            // octets of a query: the most that clients with EDNS send over UDP; normal queries have a few hundred
+	maxWorkers  = 64              // for UDP: more than one for each core gains nothing, and few machines have more cores
+	maxQuery    = udp.MaxQuery    // octets, also over TCP
 	portTries   = 16              // tries to find a port that is free for both TCP and UDP, if any port will do
 	maxPanics   = 1               // log lines a minute about queries that failed with a panic: an attacker may send many
 	maxWarnings = 10              // log lines a minute about zones, primaries and secondaries that fail: one cause can affect many zones
@@ -68,13 +69,16 @@ type Options struct {
 type Server struct {
 	o        Options
 	tls      *tls.Config // takes the certificate from the settings
-	udp      []*udpWorker
+	cores    int         // that UDP workers use
+	sockets  []*udp.Socket
+	queues   []udp.Queue // see AddQueue
 	tcp      []*tcpListener
 	addrs    []string
 	earlier  inherited // sockets that no address has taken yet; only for Listen
 	pulse    pulse
 	limiter  *limiter
 	notified func(zone string, from netip.Addr) // the method of zoneRefresher; made once
+	counters counters
 	dropped  [causes]atomic.Uint64
 	panics   *loglimit.Limiter
 
@@ -86,37 +90,38 @@ type Server struct {
 	updates       *semaphore.Weighted // that wait for other servers
 	updating      sync.WaitGroup      // only the updates over UDP
 	updateLog     *loglimit.Limiter
-	refusedUpdate func(*update)  // made once
-	tcpMeters     [4]lockedMeter // connections come and go, so they share a few meters
-}
+	refusedUpdate func(*update) // made once
 
-type lockedMeter struct {
-	sync.Mutex
-	Meter
+	known         *knownSources
+	warnedOfFlood atomic.Int64 // when, in Unix seconds
 }
 
 // A cause is why a packet or a connection was dropped.
 type cause int
 
 const (
-	noReply     cause = iota // Answer returned no reply
-	portZero                 // a reply to port 0 is not possible
-	tooLong                  // a query of more than maxQuery octets
-	panicked                 // a bug in this program
-	sendError                // the kernel refused the reply
-	tcpLimit                 // too many connections: see internal/connlimit
-	badProxy                 // a balancer did not name the client
-	noHandshake              // the TLS handshake failed
+	noCause     cause = iota
+	noReply           // the packet is no query
+	portZero          // a reply to port 0 is not possible
+	tooLong           // a query of more than maxQuery octets
+	panicked          // a bug in this program
+	sendError         // the kernel refused the reply
+	tcpLimit          // too many connections: see internal/connlimit
+	badProxy          // a balancer did not name the client
+	noHandshake       // the TLS handshake failed
+	damaged           // see udp.Damaged
+	overload          // see flood
 	causes
 )
 
 func (c cause) String() string {
-	return [...]string{"no_reply", "port_zero", "too_long", "panic", "send_error", "tcp_limit", "bad_proxy_header", "no_tls_handshake"}[c]
+	return [...]string{"", "no_reply", "port_zero", "too_long", "panic", "send_error", "tcp_limit", "bad_proxy_header", "no_tls_handshake", "damaged", "overload"}[c]
 }
 
 // Listen binds all addresses. If one fails, it binds none.
 func Listen(o Options) (*Server, error) {
 	s := &Server{o: o, panics: loglimit.New(o.Log, maxPanics), limiter: newLimiter(), transfers: newKeyedSemaphore(maxTransfers, maxTransfersOf)}
+	s.cores, s.known = min(udp.Cores(), maxWorkers), &knownSources{seed: maphash.MakeSeed()}
 	s.notifier, s.refresher = newNotifier(s), newZoneRefresher(s)
 	s.notified = s.refresher.notified
 	s.updates, s.updateLog = semaphore.NewWeighted(maxUpdates), loglimit.New(o.Log, maxUpdateLines)
@@ -144,9 +149,16 @@ func Listen(o Options) (*Server, error) {
 	if err := s.earlier.close(); err != nil {
 		return nil, errors.Join(fmt.Errorf("sockets of the process before this one: %w", err), s.Close())
 	}
-	s.pulse = pulse{every: o.Watchdog / beats, tell: o.Alive, alive: map[*net.UDPConn]bool{}, all: len(s.udp)}
+	s.pulse = pulse{tell: o.Alive, alive: map[int]bool{}}
+	s.Expect(o.Snapshot().Set)
 	return s, nil
 }
+
+// AddQueue makes the workers also answer the queries of a queue. It must not bring updates. Call it before Serve, and close the queue after it.
+func (s *Server) AddQueue(q udp.Queue) { s.queues = append(s.queues, q) }
+
+// Expect prepares for a new set. Call it before a snapshot has the set. Otherwise a worker must do this work, and queries wait.
+func (s *Server) Expect(set *zones.Set) { s.counters.tableOf(set) }
 
 // Reloaded tells secondaries about new versions of zones, and asks new primaries. Call it after a reload, when the new
 // snapshot is in use. Calls must not overlap. before and after are the zones before and after the reload.
@@ -166,9 +178,9 @@ func (s *Server) Reloaded(before, after *zones.Set) {
 // settings returns the settings of the snapshot in use.
 func (s *Server) settings() *Settings { return settingsOf(s.o.Snapshot()) }
 
-// newBatch returns the data for answering a batch of queries now.
-func (s *Server) newBatch() BatchContext {
-	snapshot, now := s.o.Snapshot(), time.Now()
+// newBatch returns the data for answering a batch of queries.
+func (s *Server) newBatch(now time.Time) BatchContext {
+	snapshot := s.o.Snapshot()
 	return BatchContext{
 		Snapshot: snapshot, Settings: settingsOf(snapshot), View: s.o.View, Now: now, tick: snapshot.Tick(now),
 		Limiter: s.limiter, Journals: *s.journals.Load(), Notified: s.notified, challenges: s.o.Challenges.current(), refusedUpdate: s.refusedUpdate,
@@ -177,7 +189,7 @@ func (s *Server) newBatch() BatchContext {
 
 // Explain answers a question with the current snapshot and adds the reasons: see the function Explain.
 func (s *Server) Explain(name string, qtype uint16, client netip.Prefix) (*Explanation, error) {
-	batch := s.newBatch()
+	batch := s.newBatch(time.Now())
 	return Explain(&batch, name, qtype, client)
 }
 
@@ -234,10 +246,8 @@ func (s *Server) listen(a netip.AddrPort) error {
 			return explainBind(err, "tcp", a)
 		}
 		bound := netip.AddrPortFrom(a.Addr(), uint16(ln.Addr().(*net.TCPAddr).Port))
-		var workers []*udpWorker
-		if workers, err = s.listenUDP(bound); err == nil {
+		if err = s.listenUDP(bound); err == nil {
 			s.tcp = append(s.tcp, newTCPListener(s, ln, TCP))
-			s.udp = append(s.udp, workers...)
 			s.addrs = append(s.addrs, bound.String())
 			return nil
 		}
@@ -256,23 +266,23 @@ func network(transport string, a netip.AddrPort) string {
 	return transport + "6"
 }
 
-// listenUDP binds the workers' sockets. The kernel spreads queries over them by the client's address and port. All inherited sockets get a
-// worker, even if there are more than cores now: to close one would lose the queries in it.
-func (s *Server) listenUDP(a netip.AddrPort) (workers []*udpWorker, err error) {
-	conns := s.earlier.takeUDP(a, min(maxWorkers, socketsPerAddress))
+// listenUDP binds the workers' sockets. The kernel spreads queries over them by the client's address and port. All inherited sockets stay
+// in use, even if there are more than cores now: to close one would lose the queries in it.
+func (s *Server) listenUDP(a netip.AddrPort) error {
+	conns := s.earlier.takeUDP(a, min(maxWorkers, udp.SocketsPerAddress))
 	kept := len(conns)
 	for _, c := range conns {
 		raw, err := c.SyscallConn()
 		if err == nil {
-			err = socketOptions(raw, a.Addr()) // another version made the socket
+			err = udp.SetOptions(raw, a.Addr()) // another version made the socket
 		}
 		if err != nil {
-			return nil, errors.Join(err, closeAll(conns))
+			return errors.Join(err, closeAll(conns))
 		}
 	}
-	for len(conns) < min(runtime.GOMAXPROCS(0), maxWorkers, socketsPerAddress) {
+	for len(conns) < min(s.cores, udp.SocketsPerAddress) {
 		var lc net.ListenConfig
-		lc.Control = func(_, _ string, c syscall.RawConn) error { return socketOptions(c, a.Addr()) }
+		lc.Control = func(_, _ string, c syscall.RawConn) error { return udp.SetOptions(c, a.Addr()) }
 		conn, err := lc.ListenPacket(context.Background(), network("udp", a), a.String())
 		if errors.Is(err, syscall.EADDRINUSE) && kept > 0 {
 			s.o.Log.Warn("sockets of the process before this one belong to another user, so this process cannot add more. Stop and start the service to use all cores",
@@ -280,15 +290,19 @@ func (s *Server) listenUDP(a netip.AddrPort) (workers []*udpWorker, err error) {
 			break
 		}
 		if err != nil {
-			return nil, errors.Join(err, closeAll(conns))
+			return errors.Join(err, closeAll(conns))
 		}
 		conns = append(conns, conn.(*net.UDPConn))
 	}
-	for _, c := range conns {
+	for i, c := range conns {
 		udpbuffer.Grow(c, readBuffer, writeBuffer)
-		workers = append(workers, newUDPWorker(s, c, a.Addr()))
+		socket, err := udp.NewSocket(c)
+		if err != nil {
+			return errors.Join(err, closeAll(conns[i+1:]))
+		}
+		s.sockets = append(s.sockets, socket)
 	}
-	return workers, nil
+	return nil
 }
 
 func closeAll(conns []*net.UDPConn) (err error) {
@@ -304,6 +318,10 @@ func (s *Server) Addrs() []string { return s.addrs }
 // Serve answers queries until ctx ends. Then it ends the TCP connections. At last, it answers the queries over UDP that have already arrived, and
 // closes the sockets.
 func (s *Server) Serve(ctx context.Context) error {
+	stopWorkers, err := udp.Start(s.newWorkers())
+	if err != nil {
+		return errors.Join(err, s.Close())
+	}
 	var running sync.WaitGroup
 	s.notifier.check()
 	running.Go(func() { s.notifier.run(ctx) })
@@ -312,24 +330,17 @@ func (s *Server) Serve(ctx context.Context) error {
 	for _, l := range s.tcp {
 		running.Go(func() { l.run(ctx) })
 	}
-	var workers sync.WaitGroup
-	working, stop := context.WithCancel(context.WithoutCancel(ctx))
-	defer stop()
-	for _, w := range s.udp {
-		workers.Go(func() { w.run(working) })
-	}
 	running.Wait()
-	stop()
-	workers.Wait()
+	err = stopWorkers()
 	s.updating.Wait()
-	return s.Close()
+	return errors.Join(err, s.Close())
 }
 
 // Close closes the sockets of a server on which Serve was not called.
 func (s *Server) Close() error {
 	var errs []error
-	for _, w := range s.udp {
-		errs = append(errs, w.conn.Close())
+	for _, socket := range s.sockets {
+		errs = append(errs, socket.File.Close())
 	}
 	for _, l := range s.tcp {
 		if err := l.ln.Close(); !errors.Is(err, net.ErrClosed) {
@@ -343,25 +354,6 @@ func (s *Server) drop(c cause) { s.dropMany(c, 1) }
 
 func (s *Server) dropMany(c cause, n int) { s.dropped[c].Add(uint64(n)) }
 
-// unwrap returns a UDP query and its source. If a balancer sent the packet, it returns the query and the client in it.
-func (s *Server) unwrap(packet []byte, source netip.Addr, settings *Settings) (query []byte, client netip.Addr, ok bool) {
-	if !settings.isProxy(source) {
-		return packet, source, true
-	}
-	from, n, err := proxySource(packet)
-	switch {
-	case err != nil:
-		s.drop(badProxy)
-		return nil, source, false
-	case !from.IsValid():
-		return packet[n:], source, true
-	case from.Port() == 0: // the balancer cannot send a reply there either
-		s.drop(portZero)
-		return nil, source, false
-	}
-	return packet[n:], from.Addr(), true
-}
-
 // pauseFor waits for a moment, so that a system in trouble can recover.
 func pauseFor(ctx context.Context, d time.Duration) {
 	select {
@@ -370,14 +362,16 @@ func pauseFor(ctx context.Context, d time.Duration) {
 	}
 }
 
-// answer calls Answer. After a panic, only this reply is lost, and the process continues.
-func (s *Server) answer(out, q []byte, source netip.Addr, t Transport, batch *BatchContext, meter *Meter) (reply []byte) {
+// answer calls Answer for a single query. After a panic, only this reply is lost, and the process continues.
+func (s *Server) answer(out, q []byte, source netip.Addr, t Transport, batch *BatchContext) (reply []byte) {
 	defer s.survive(q, func() { reply = nil })
 	if !isQuery(q) {
 		s.drop(noReply)
 		return nil
 	}
-	return Answer(out, q, source, t, batch, meter)
+	meter := s.counters.meter()
+	defer meter.flush()
+	return Answer(out, q, source, t, batch, &meter)
 }
 
 // survive recovers from a panic that the packet q caused, and calls undo. It must itself be deferred.
@@ -385,10 +379,10 @@ func (s *Server) survive(q []byte, undo func()) {
 	if p := recover(); p != nil {
 		undo()
 		s.logPanic(p, q)
-		s.drop(panicked)
 	}
 }
 
 func (s *Server) logPanic(p any, q []byte) {
+	s.drop(panicked)
 	s.panics.Log(slog.LevelError, "a query could not be answered: a defect of nearcast", "panic", p, "query", fmt.Sprintf("%x", q), "stack", string(debug.Stack()))
 }

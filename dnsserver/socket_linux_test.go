@@ -15,19 +15,13 @@ import (
 // Forged ICMP messages cannot make the sockets fragment their replies.
 func TestPathsAreNotBelieved(t *testing.T) {
 	s, _ := start(t, "127.0.0.1:0", "[::1]:0", ":0")
-	for _, w := range s.udp {
-		local := w.conn.LocalAddr().String()
+	for _, socket := range s.sockets {
 		level, option, want := unix.IPPROTO_IP, unix.IP_MTU_DISCOVER, unix.IP_PMTUDISC_OMIT
-		if netip.MustParseAddrPort(local).Addr().Is6() {
+		if family, _ := unix.GetsockoptInt(socket.FD(), unix.SOL_SOCKET, unix.SO_DOMAIN); family == unix.AF_INET6 {
 			level, option, want = unix.IPPROTO_IPV6, unix.IPV6_MTU_DISCOVER, unix.IPV6_PMTUDISC_OMIT
 		}
-		err := w.raw.Control(func(fd uintptr) {
-			if got, err := unix.GetsockoptInt(int(fd), level, option); err != nil || got != want {
-				t.Errorf("%s: path MTU discovery %d, %v; want %d", local, got, err, want)
-			}
-		})
-		if err != nil {
-			t.Error(err)
+		if got, err := unix.GetsockoptInt(socket.FD(), level, option); err != nil || got != want {
+			t.Errorf("level %d: path MTU discovery %d, %v; want %d", level, got, err, want)
 		}
 	}
 }

@@ -9,7 +9,7 @@ import (
 func TestFastWayDoesNotAllocate(t *testing.T) {
 	s := kept(build(t, services(), nil))
 	out := make([]byte, 0, 2048)
-	meter := &Meter{}
+	meter := newMeter()
 	for _, query := range []string{
 		"ns1 A", "gone A +edns", "x.wild MX +do", "x.child A", "example.com. A", "www AAAA", "one A +ecs=203.0.113.0/24",
 		"both A +ecs=64:ff9b::cb00:7100/120", "cdn A", "aliasout A", "down A +edns", "big TXT", "half AAAA",
@@ -38,7 +38,7 @@ func BenchmarkAnswer(b *testing.B) {
 	} {
 		b.Run(name, func(b *testing.B) {
 			q := ask(b, query)
-			meter := &Meter{}
+			meter := newMeter()
 			b.ReportAllocs()
 			began, n := time.Now(), 0
 			for b.Loop() {

@@ -199,7 +199,6 @@ func (l *tcpListener) serve(c *tcpConn) {
 	if !l.greet(c) {
 		return
 	}
-	meter := &l.s.tcpMeters[int(clientPort(c.tcp))%len(l.s.tcpMeters)]
 	in := bufio.NewReaderSize(c, 2+maxQuery)
 	var out []byte
 	for {
@@ -207,18 +206,17 @@ func (l *tcpListener) serve(c *tcpConn) {
 		if err != nil {
 			return
 		}
-		batch := l.s.newBatch()
+		batch := l.s.newBatch(time.Now())
+		l.s.known.notice(c.source, true, batch.Now)
 		if isTransfer(q) {
-			if l.send(c, out) != nil || l.transfer(c, q, &batch, meter) != nil {
+			if l.send(c, out) != nil || l.transfer(c, q, &batch) != nil {
 				return
 			}
 			out = empty(out)
 			continue
 		}
 		start := len(out)
-		meter.Lock()
-		reply := l.s.answer(append(out, 0, 0), q, c.source, l.t, &batch, &meter.Meter)
-		meter.Unlock()
+		reply := l.s.answer(append(out, 0, 0), q, c.source, l.t, &batch)
 		if batch.accepted != nil && l.send(c, out) == nil { // the replies to earlier queries need not wait
 			if update := l.s.finish(batch.accepted); update != nil {
 				reply, start = withLength(update), 0
@@ -260,14 +258,6 @@ func (l *tcpListener) send(c *tcpConn, out []byte) error {
 		l.s.drop(sendError)
 	}
 	return err
-}
-
-func clientPort(conn *net.TCPConn) uint16 {
-	a, ok := conn.RemoteAddr().(*net.TCPAddr)
-	if !ok {
-		return 0
-	}
-	return uint16(a.Port)
 }
 
 // read waits for a query. The query is valid until the next call.

@@ -186,7 +186,7 @@ func isTransfer(q []byte) bool {
 var errDefect = errors.New("a defect of nearcast")
 
 // transfer answers a query for a transfer on a connection.
-func (l *tcpListener) transfer(c *tcpConn, q []byte, batch *BatchContext, meter *lockedMeter) (err error) {
+func (l *tcpListener) transfer(c *tcpConn, q []byte, batch *BatchContext) (err error) {
 	defer l.s.survive(q, func() { err = errDefect })
 	r := newRequest(q, c.source, l.t, batch, nil)
 	zone := r.answer()
@@ -200,9 +200,7 @@ func (l *tcpListener) transfer(c *tcpConn, q []byte, batch *BatchContext, meter 
 			_ = c.tcp.SetWriteBuffer(transferBuffer) // best effort: without it, slow secondaries lose their connection
 		}
 	}
-	meter.Lock()
-	meter.query(batch.Snapshot.Set, zone, r.v.qtype, r.reply.Rcode, l.t)
-	meter.Unlock()
+	l.s.counters.one(batch.Snapshot.Set, zone, r.v.qtype, r.reply.Rcode, l.t)
 	send := func(b []byte) error { return l.send(c, b) }
 	if r.parts != nil {
 		return r.stream(send)

@@ -214,10 +214,7 @@ func (s *Server) conclude(u *update, rcode int, why *extended) []byte {
 }
 
 func (s *Server) countUpdate(u *update, rcode int, source string) {
-	meter := &s.tcpMeters[0]
-	meter.Lock()
-	meter.query(u.snapshot.Set, u.zone, u.v.qtype, rcode, u.transport)
-	meter.Unlock()
+	s.counters.one(u.snapshot.Set, u.zone, u.v.qtype, rcode, u.transport)
 	s.logUpdate(u, rcode, source)
 }
 

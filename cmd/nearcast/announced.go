@@ -163,6 +163,7 @@ func (d *director) serve(ctx context.Context, config *loaded, base *steer.Rankin
 		return nil
 	}
 	rankings, status := next.rankings(base, d.keeper.Snapshot().Rankings)
+	d.dns.Expect(rankings.Set)
 	if err := d.keeper.Reload(ctx, rankings); err != nil {
 		return err
 	}

@@ -1,0 +1,122 @@
+package dnsserver
+
+import (
+	"net/netip"
+	"time"
+
+	"github.com/nearcast/nearcast/dnsserver/udp"
+)
+
+// A worker answers the queries of some queues over UDP. There is one for each core.
+type worker struct {
+	udp.Worker
+	s      *Server
+	floods []flood // by position in Queues
+	meter  Meter
+	batch  BatchContext
+	next   int // the packet of the batch that is being answered
+}
+
+// newWorkers spreads the sockets and the other queues over the workers. The sockets of one address follow each other, so they get different workers.
+func (s *Server) newWorkers() (all []*udp.Worker) {
+	var queues []udp.Queue
+	for _, socket := range s.sockets {
+		queues = append(queues, socket)
+	}
+	queues = append(queues, s.queues...)
+	n := min(len(queues), s.cores)
+	for first := range n {
+		w := &worker{s: s, meter: s.counters.meter()}
+		for i := first; i < len(queues); i += n {
+			w.Queues, w.floods = append(w.Queues, queues[i]), append(w.floods, flood{})
+		}
+		w.Answer, w.Beat, w.BeatEvery = w.answer, func() { s.pulse.beat(first, n) }, s.o.Watchdog/beats
+		all = append(all, &w.Worker)
+	}
+	return all
+}
+
+// answer answers a batch, with one snapshot for all of its queries.
+func (w *worker) answer(queue int, packets []udp.Packet, now time.Time) {
+	q, f := w.Queues[queue], &w.floods[queue]
+	w.batch = w.s.newBatch(now)
+	shed := f.sheds(q, len(packets), now)
+	for w.next = 0; w.next < len(packets); w.next++ {
+		w.answerRest(q, packets, shed, !f.lasts(now))
+	}
+	w.meter.flush()
+	w.batch = BatchContext{} // a worker without queries must not keep old zones in memory
+	if lost := q.Send(); lost > 0 {
+		w.s.dropMany(sendError, lost)
+	}
+}
+
+// answerRest answers the packets from w.next on. After a panic, only one reply is lost, and w.next is its position.
+func (w *worker) answerRest(q udp.Queue, packets []udp.Packet, shed, learn bool) {
+	s, b, unknown := w.s, &w.batch, 0
+	defer func() {
+		if p := recover(); p != nil {
+			s.logPanic(p, packets[w.next].Query)
+		}
+		if unknown > 0 {
+			s.shed(unknown, b.Now)
+		}
+	}()
+	for ; w.next < len(packets); w.next++ {
+		p := &packets[w.next]
+		query, source, why := unwrap(p, b.Settings)
+		if why != noCause {
+			s.drop(why)
+			continue
+		}
+		if shed && !s.known.trusts(query, source, b) {
+			unknown++
+			continue
+		}
+		reply := Answer(p.Reply, query, source, UDP, b, &w.meter)
+		if u := b.accepted; u != nil {
+			b.accepted = nil
+			w.finishLater(u, q)
+		}
+		if p.Reply = reply; learn && reply != nil {
+			s.known.notice(source, false, b.Now)
+			learn = false // one query of each batch is enough
+		}
+	}
+}
+
+// finishLater finishes an update. Only sockets get updates, because only they can send a reply after the batch.
+func (w *worker) finishLater(u *update, q udp.Queue) {
+	send := q.(*udp.Socket).Later(w.next)
+	w.s.finishLater(u, func(reply []byte) {
+		if send(reply) != nil {
+			w.s.drop(sendError)
+		}
+	})
+}
+
+// unwrap returns the query in a packet and its source, or why it gets no reply. If a balancer sent the packet, the source is the client that the balancer names.
+func unwrap(p *udp.Packet, settings *Settings) (query []byte, source netip.Addr, why cause) {
+	query, from := p.Query, p.From
+	switch {
+	case p.Flaw == udp.TooLong:
+		why = tooLong
+	case p.Flaw == udp.Damaged:
+		why = damaged
+	case from.Port() != 0 && settings.isProxy(from.Addr()):
+		client, n, err := proxySource(query)
+		if query = query[n:]; err != nil {
+			why = badProxy
+		} else if client.IsValid() {
+			from = client
+		}
+	}
+	switch {
+	case why != noCause:
+	case from.Port() == 0:
+		why = portZero
+	case !isQuery(query):
+		why = noReply
+	}
+	return query, from.Addr(), why
+}
