@@ -78,12 +78,14 @@ func fast(out, q []byte, source netip.Addr, t Transport, b *BatchContext, meter 
 	if r.renamed || r.hinted() || t.isStream() && r.reach(&v) > zones.MaxPointer || r.zone != nil && r.zone.Catalog || r.alias && r.follows(b.Snapshot) {
 		return nil, false
 	}
-	switch b.limit(t, &v, source, classOf(r.rcode, r.answers > 0, r.aa), r.reach(&v)) {
-	case drop:
-		return nil, true
-	case slip:
-		rcode := v.slipRcode()
-		r = result{rcode: rcode, aa: r.aa, zone: r.zone, truncated: rcode == dns.RcodeSuccess}
+	if b.isLimited(t, &v, source) {
+		switch b.limit(t, &v, source, classOf(r.rcode, r.answers > 0, r.aa), r.reach(&v)) {
+		case drop:
+			return nil, true
+		case slip:
+			rcode := v.slipRcode()
+			r = result{rcode: rcode, aa: r.aa, zone: r.zone, truncated: rcode == dns.RcodeSuccess}
+		}
 	}
 	set := b.Snapshot.Set
 	meter.query(set, r.zone, v.qtype, r.rcode, t)

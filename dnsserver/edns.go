@@ -6,8 +6,6 @@ import (
 	"time"
 
 	"github.com/miekg/dns"
-
-	"github.com/nearcast/nearcast/steer"
 )
 
 const (
@@ -63,7 +61,7 @@ func (o *options) read(b []byte) bool {
 		data := b[optionHead:n]
 		switch code {
 		case dns.EDNS0SUBNET:
-			if o.ecs.sent || !o.ecs.read(data) {
+			if o.ecs.data != nil || !o.ecs.read(data) {
 				return false
 			}
 		case dns.EDNS0COOKIE:
@@ -92,7 +90,7 @@ func (v *query) admit(b *BatchContext, source netip.Addr, t Transport) {
 	if !v.opt {
 		return
 	}
-	if v.ecs.sent && b.Settings.ecsFrom != nil && !b.Settings.ecsFrom.Contains(source) {
+	if v.ecs.data != nil && b.Settings.ecsFrom != nil && !b.Settings.ecsFrom.Contains(source) {
 		v.ecs = subnet{}
 	}
 	v.keepalive = v.keepalive && t.isStream() // RFC 7828, section 3.2.1
@@ -123,55 +121,60 @@ func (v *query) limit(t Transport) int {
 
 // A subnet is a client subnet option (RFC 7871, section 6).
 type subnet struct {
-	sent   bool
-	family uint16 // 1 IPv4, 2 IPv6, 0 none (only with source 0)
-	source uint8  // number of address bits that the sender reveals
-	addr   netip.Addr
+	data []byte // in the packet; nil if there is no such option
+	addr netip.Addr
 }
 
-// octets returns the number of address octets in the option.
-func (e *subnet) octets() int { return (int(e.source) + 7) / 8 }
+// The positions in the data of a client subnet option.
+const (
+	subnetLength = 2 // the number of address bits that the sender reveals. The address family is before it
+	subnetScope  = 3
+	subnetAddr   = 4
+)
 
 // read reads a client subnet option of a query. It returns false if the option is malformed:
-//   - The address family is unknown.
+//   - The address family is unknown. Family 0 is accepted with the length 0.
 //   - The source length is longer than an address of the family.
 //   - The address has a wrong number of octets for the source length, or bits beyond it.
 //   - The scope is not 0.
 func (e *subnet) read(b []byte) bool {
-	if len(b) < 4 {
+	if len(b) < subnetAddr || b[subnetScope] != 0 {
 		return false
 	}
-	*e = subnet{sent: true, family: binary.BigEndian.Uint16(b), source: b[2]}
-	scope, b := b[3], b[4:]
-	if scope != 0 || len(b) != e.octets() {
+	family, bits, octets := binary.BigEndian.Uint16(b), int(b[subnetLength]), b[subnetAddr:]
+	if len(octets) != (bits+7)/8 || bits%8 != 0 && octets[len(octets)-1]<<(bits%8) != 0 {
 		return false
 	}
-	switch {
-	case e.family == 0 && e.source == 0:
-		e.addr = netip.IPv4Unspecified()
-		return true
-	case e.family == 1:
+	switch e.data = b; {
+	case family == 1 && bits <= 32, family == 0 && bits == 0:
 		var a [4]byte
-		copy(a[:], b)
+		copy(a[:], octets)
 		e.addr = netip.AddrFrom4(a)
-	case e.family == 2:
+	case family == 2 && bits <= 128:
 		var a [16]byte
-		copy(a[:], b)
+		copy(a[:], octets)
 		e.addr = netip.AddrFrom16(a)
 	default:
 		return false
 	}
-	p, err := e.addr.Prefix(int(e.source))
-	return err == nil && p.Addr() == e.addr
+	return true
 }
 
-// asker returns the source of the query.
-func (v *query) asker(source netip.Addr) steer.Asker {
-	a := steer.Asker{Source: source}
-	if v.ecs.sent {
-		a.Subnet = netip.PrefixFrom(v.ecs.addr, int(v.ecs.source))
+// subnetOf returns the option for a network.
+func subnetOf(network netip.Prefix) subnet {
+	a, family := network.Masked().Addr(), byte(1)
+	if a.Is6() {
+		family = 2
 	}
-	return a
+	return subnet{append([]byte{0, family, byte(network.Bits()), 0}, a.AsSlice()[:(network.Bits()+7)/8]...), a}
+}
+
+// prefix returns the network. It is not valid if there is no such option.
+func (e *subnet) prefix() netip.Prefix {
+	if e.data == nil {
+		return netip.Prefix{}
+	}
+	return netip.PrefixFrom(e.addr, int(e.data[subnetLength]))
 }
 
 // optSize returns the length of the reply's OPT record without padding. It is 0 if the reply has no OPT record (RFC
@@ -181,8 +184,8 @@ func (v *query) optSize(ede *extended) int {
 		return 0
 	}
 	n := optLen
-	if v.ecs.sent {
-		n += optionHead + 4 + v.ecs.octets()
+	if v.ecs.data != nil {
+		n += optionHead + len(v.ecs.data)
 	}
 	if ede != nil {
 		n += optionHead + 2 + len(ede.text)
@@ -213,17 +216,9 @@ func (v *query) appendOPT(b []byte, start, limit, rcode, scope int, ede *extende
 	}
 	n := size - optLen
 	b = append(b, 0, 0, byte(dns.TypeOPT), maxUDP>>8, maxUDP&0xFF, byte(rcode>>4), 0, do, 0, byte(n>>8), byte(n))
-	if v.ecs.sent {
-		octets := v.ecs.octets()
-		b = appendOption(b, dns.EDNS0SUBNET, 4+octets)
-		b = append(b, byte(v.ecs.family>>8), byte(v.ecs.family), v.ecs.source, byte(scope))
-		if v.ecs.family == 1 {
-			a := v.ecs.addr.As4()
-			b = append(b, a[:octets]...)
-		} else {
-			a := v.ecs.addr.As16()
-			b = append(b, a[:octets]...)
-		}
+	if v.ecs.data != nil {
+		b = append(appendOption(b, dns.EDNS0SUBNET, len(v.ecs.data)), v.ecs.data...)
+		b[len(b)-len(v.ecs.data)+subnetScope] = byte(scope)
 	}
 	if ede != nil {
 		b = appendOption(b, dns.EDNS0EDE, 2+len(ede.text))

@@ -42,10 +42,7 @@ func Explain(b *BatchContext, name string, qtype uint16, client netip.Prefix) (*
 	if client.IsSingleIP() {
 		return explain(b, name, qtype, client.Addr(), subnet{})
 	}
-	ecs := subnet{sent: true, family: 1, source: uint8(client.Bits()), addr: client.Addr()}
-	if client.Addr().Is6() {
-		ecs.family = 2
-	}
+	ecs := subnetOf(client)
 	return explain(b, name, qtype, client.Addr(), ecs)
 }
 
@@ -74,8 +71,8 @@ func (req *request) explanation() *Explanation {
 		Generation: req.snapshot.Generation, Rcode: rcodeName(req.reply.Rcode), Answers: []string{}, Scope: req.scope,
 		Explanation: steer.Explanation{Candidates: []steer.Candidate{}, Stages: []steer.Stage{}},
 	}
-	if req.v.ecs.sent {
-		client = req.v.asker(req.source).Subnet
+	if req.v.ecs.data != nil {
+		client = req.v.ecs.prefix()
 		e.Client = client.String()
 	}
 	network, err := client.Addr().Prefix(req.scope)
@@ -96,7 +93,7 @@ func (req *request) explanation() *Explanation {
 	switch denied := req.reply.Authoritative && len(e.Answers) == 0; {
 	case denied:
 		e.stage("scope", "/0: resolvers cache negative answers for all of their clients")
-	case len(e.Answers) > 0 && req.v.ecs.sent:
+	case len(e.Answers) > 0 && req.v.ecs.data != nil:
 		e.stage("scope", fmt.Sprintf("/%d: a resolver may keep the answer for its clients in %s", e.Scope, e.Network))
 	case len(e.Answers) > 0:
 		e.stage("scope", fmt.Sprintf("/%d: all clients in %s get this answer", e.Scope, e.Network))
@@ -114,7 +111,7 @@ func (e *Explanation) visited(c *request, v *visit, view *view.View) {
 	case v.end != "":
 		e.stage("zone", v.name+" "+v.end)
 	case r.service != nil:
-		why := c.snapshot.ExplainPick(view, r.service, &r.pick, c.v.asker(c.source))
+		why := c.snapshot.ExplainPick(view, r.service, &r.pick, steer.Asker{Source: c.source, Subnet: c.v.ecs.prefix()})
 		why.Stages = append(e.Stages, why.Stages...)
 		why.FailOpen = why.FailOpen || e.FailOpen
 		e.Explanation = *why

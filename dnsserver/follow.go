@@ -6,6 +6,7 @@ import (
 
 	"github.com/miekg/dns"
 
+	"github.com/nearcast/nearcast/steer"
 	"github.com/nearcast/nearcast/zones"
 )
 
@@ -62,7 +63,7 @@ func (req *request) ends(r *result, owner string) string {
 		return "is in a zone that this client may not read"
 	case r.answers > 0 && req.owns(owner):
 		return "is in the answer already: the aliases form a loop"
-	case r.denies() && req.v.ecs.sent && req.scope > 0:
+	case r.denies() && req.v.ecs.data != nil && req.scope > 0:
 		// The aliases are for this client subnet alone. Resolvers would keep the denial for all (RFC 7871, section 7.4).
 		return "has no such records; the resolver finds that out with its own query"
 	}
@@ -149,7 +150,8 @@ func (req *request) hint(set *zones.RRset, rrs []dns.RR) {
 		}
 		var addresses []*zones.RRset
 		for _, qtype := range []uint16{dns.TypeA, dns.TypeAAAA} {
-			p, scope, ede := req.v.pick(req.batch, svc, qtype, req.source)
+			var p steer.Pick
+			scope, ede := req.v.pick(&p, req.batch, svc, qtype, req.source)
 			req.batch.note(svc, &p)
 			req.scope = max(req.scope, scope)
 			if req.ede == nil {

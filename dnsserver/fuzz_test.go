@@ -249,8 +249,8 @@ func checkQuery(t *testing.T, q []byte) {
 			ecs = e
 		}
 	}
-	if (ecs != nil) != v.ecs.sent {
-		t.Fatalf("client subnet read: %v, of %v", v.ecs.sent, opt)
+	if (ecs != nil) != (v.ecs.data != nil) {
+		t.Fatalf("client subnet read: %v, of %v", v.ecs.data != nil, opt)
 	}
 	if ecs == nil {
 		return
@@ -259,7 +259,7 @@ func checkQuery(t *testing.T, q []byte) {
 	if !a.IsValid() {
 		a = netip.IPv4Unspecified()
 	}
-	if ecs.Family != v.ecs.family || ecs.SourceNetmask != v.ecs.source || !ecs.Address.Equal(a.AsSlice()) {
-		t.Fatalf("read %v/%d of %v", v.ecs.addr, v.ecs.source, ecs)
+	if ecs.Family != binary.BigEndian.Uint16(v.ecs.data) || int(ecs.SourceNetmask) != v.ecs.prefix().Bits() || !ecs.Address.Equal(a.AsSlice()) {
+		t.Fatalf("read %v of %v", v.ecs.prefix(), ecs)
 	}
 }

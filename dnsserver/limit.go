@@ -1,6 +1,7 @@
 package dnsserver
 
 import (
+	"encoding/binary"
 	"hash/maphash"
 	"net/netip"
 	"sync/atomic"
@@ -120,26 +121,25 @@ func aheadOf(cell, now uint64) uint64 {
 }
 
 func (l *limiter) hash(source netip.Addr, c class) uint64 {
-	var b [9]byte
+	var network uint64
 	if source.Is4() {
 		a := source.As4()
-		copy(b[:], a[:limitBits4/8])
-		b[7] = 1 // IPv6 networks never have this octet, because they are shorter
+		network = 1<<7 | uint64(binary.BigEndian.Uint32(a[:])>>(32-limitBits4))<<8
 	} else {
 		a := source.As16()
-		copy(b[:], a[:limitBits6/8])
+		network = binary.BigEndian.Uint64(a[:]) >> (64 - limitBits6) << 8
 	}
-	b[8] = byte(c)
-	return maphash.Bytes(l.seed, b[:])
+	return maphash.Comparable(l.seed, network|uint64(c)) // the lowest octet has the family and the class
 }
 
-// limit returns the action for the reply of a class to the query v. size is the length of the reply without OPT, if all fits.
+// isLimited tells if the rate limit counts for the query v.
+func (b *BatchContext) isLimited(t Transport, v *query, source netip.Addr) bool {
+	return b.Limiter != nil && b.Settings.rate != 0 && !v.validCookie && !t.isStream() && !b.Settings.exempt.Contains(source)
+}
+
+// limit returns the action for the reply of a class to the query v, which is limited. size is the length of the reply without OPT, if all fits.
 func (b *BatchContext) limit(t Transport, v *query, source netip.Addr, c class, size int) action {
-	rate := b.Settings.rate
-	if b.Limiter == nil || t.isStream() || rate == 0 || v.validCookie || b.Settings.exempt.Contains(source) {
-		return send
-	}
-	if b.Limiter.allow(source, c, 1+max(min(size+v.optSize(nil), v.limit(t))-1, 0)/limitUnit, rate, uint64(b.Now.UnixMicro())) {
+	if b.Limiter.allow(source, c, 1+max(min(size+v.optSize(nil), v.limit(t))-1, 0)/limitUnit, b.Settings.rate, uint64(b.Now.UnixMicro())) {
 		return send
 	}
 	a := drop

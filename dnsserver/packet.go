@@ -76,7 +76,7 @@ func (req *request) readQuestion(q []byte) int {
 	if err != nil || len(q) < at+4 {
 		return 0
 	}
-	n := wireName(req.v.low[:], name)
+	n := wireName(req.v.low[:maxName], name)
 	if n == 0 || !req.v.readName(req.v.low[:n]) {
 		return 0
 	}

@@ -10,6 +10,7 @@ import (
 const (
 	headerLen = 12
 	maxName   = 255
+	maxLabel  = 63
 
 	flagQR     = 0x80 // in octet 2
 	maskOpcode = 0x78
@@ -21,7 +22,7 @@ const (
 
 // A query has the parts of a query that affect the reply.
 type query struct {
-	low     [maxName]byte // the name in wire format, lower case
+	low     [maxName + 1]byte // the name in wire format, lower case. It is written in steps of eight octets
 	nameLen int
 	end     int // end of the question in the packet
 	qtype   uint16
@@ -70,28 +71,27 @@ func (v *query) read(q []byte) bool {
 
 // readName copies the uncompressed name at the start of b in lower case.
 func (v *query) readName(b []byte) bool {
-	left := 0 // octets left in the label
-	for i, c := range b {
-		if i == maxName {
-			return false
-		}
-		if left > 0 {
-			left--
-			if 'A' <= c && c <= 'Z' {
-				c += 'a' - 'A'
-			}
-			v.low[i] = c
-			continue
-		}
-		v.low[i] = c
-		if c == 0 {
-			v.nameLen = i + 1
-			return true
-		}
-		if c > 63 {
-			return false
-		}
-		left = int(c)
+	end := 0
+	for ; end < len(b) && b[end] != 0 && b[end] <= maxLabel; end += 1 + int(b[end]) {
 	}
-	return false
+	if end >= min(len(b), maxName) || b[end] != 0 {
+		return false
+	}
+	v.nameLen = end + 1
+	i := 0
+	for ; i < v.nameLen && i+8 <= len(b); i += 8 {
+		binary.LittleEndian.PutUint64(v.low[i:], lower(binary.LittleEndian.Uint64(b[i:])))
+	}
+	for ; i < v.nameLen; i++ {
+		v.low[i] = byte(lower(uint64(b[i])))
+	}
+	return true
+}
+
+// lower changes the letters among eight octets to lower case. The lengths of labels are below 'A', so they do not change.
+func lower(octets uint64) uint64 {
+	const each = 0x0101010101010101
+	ascii := octets & (0x7F * each)
+	fromA, afterZ := ascii+(0x80-'A')*each, ascii+(0x80-'Z'-1)*each // the highest bit of each octet says it
+	return octets | fromA&^afterZ&^octets&(0x80*each)>>2
 }

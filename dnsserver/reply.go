@@ -12,6 +12,10 @@ type writer struct {
 	start  int // start of the message in b
 	end    int // end of the room for records in b
 	origin int // offset of the zone's name in the message
+
+	// For the header.
+	answers, authority, additional int
+	truncated                      bool
 }
 
 // write appends the reply to the query v, read from q. The reply has at most limit octets.
@@ -30,19 +34,16 @@ func (r *result) write(out, q []byte, v *query, limit int) []byte {
 	for {
 		w.b = append(out, q[:v.end]...)
 		w.end = w.start + limit - v.optSize(r.ede)
-		w.header(r.aa, r.rcode)
 		if w.sections(r) || r.ede == nil {
 			break
 		}
 		r.ede = nil
 	}
-	if r.truncated {
-		w.b[w.start+2] |= flagTC
-	}
 	if v.opt {
 		w.b = v.appendOPT(w.b, w.start, limit, r.rcode, r.scope, r.ede)
-		w.count(10, 1)
+		w.additional++
 	}
+	w.header(r, v.end > headerLen)
 	return w.b
 }
 
@@ -63,7 +64,7 @@ func (r *result) reach(v *query) int {
 	return n
 }
 
-// sections appends the records and counts them in the header. It returns false if not all of them fit.
+// sections appends the records and counts them. It returns false if not all of them fit.
 func (w *writer) sections(r *result) (all bool) {
 	first := len(w.b)
 	an, fits := w.section(r.answer[:r.answers])
@@ -83,9 +84,7 @@ func (w *writer) sections(r *result) (all bool) {
 	if fits {
 		ar, fits = w.append(r.glue)
 	}
-	if all = fits; !fits {
-		w.b[w.start+2] |= flagTC
-	} else {
+	if all, w.truncated = fits, !fits; fits {
 		for _, set := range r.extra {
 			n, fits := w.append(set)
 			if all = fits; !fits {
@@ -94,31 +93,26 @@ func (w *writer) sections(r *result) (all bool) {
 			ar += n
 		}
 	}
-	w.count(6, an)
-	w.count(8, ns)
-	w.count(10, ar)
+	w.answers, w.authority, w.additional = an, ns, ar
 	return all
 }
 
-// count adds to the number of records in the header at octet at.
-func (w *writer) count(at, records int) {
-	h := w.b[w.start+at:]
-	binary.BigEndian.PutUint16(h, binary.BigEndian.Uint16(h)+uint16(records))
-}
-
-// header turns the query's header into the reply's header, without records. It copies RD and CD (RFC 1035, section
-// 4.1.1; RFC 4035, section 3.2.2) and clears RA, Z and AD. If a question follows, the header counts it.
-func (w *writer) header(aa bool, rcode int) {
-	h := w.b[w.start:]
-	h[2] = flagQR | h[2]&(maskOpcode|flagRD)
-	if aa {
-		h[2] |= flagAA
+// header turns the query's header into the reply's header. It copies RD and CD (RFC 1035, section 4.1.1; RFC 4035, section 3.2.2) and clears RA, Z and AD.
+func (w *writer) header(r *result, asked bool) {
+	h := w.b[w.start:][:headerLen]
+	flags := flagQR | h[2]&(maskOpcode|flagRD)
+	if r.aa {
+		flags |= flagAA
 	}
-	h[3] = h[3]&flagCD | byte(rcode)&0xF
-	clear(h[4:headerLen])
-	if len(h) > headerLen {
-		h[5] = 1
+	if r.truncated || w.truncated {
+		flags |= flagTC
 	}
+	h[2], h[3] = flags, h[3]&flagCD|byte(r.rcode)&0xF
+	counts := uint64(w.answers)<<32 | uint64(w.authority)<<16 | uint64(w.additional)
+	if asked {
+		counts |= 1 << 48
+	}
+	binary.BigEndian.PutUint64(h[4:], counts)
 }
 
 // section appends RRsets. It returns the number of records, and false if they do not all fit.

@@ -26,11 +26,13 @@ func slow(out, q []byte, source netip.Addr, t Transport, b *BatchContext, meter 
 	if req.parts != nil { // this function sends a single message, but a transfer has many
 		req.refuse(notForIt)
 	}
-	switch b.limit(t, &req.v, source, classOf(req.reply.Rcode, len(req.reply.Answer) > 0, req.reply.Authoritative), req.size()) {
-	case drop:
-		return nil
-	case slip:
-		req.slip()
+	if b.isLimited(t, &req.v, source) {
+		switch b.limit(t, &req.v, source, classOf(req.reply.Rcode, len(req.reply.Answer) > 0, req.reply.Authoritative), req.size()) {
+		case drop:
+			return nil
+		case slip:
+			req.slip()
+		}
 	}
 	reply := req.write(out, req.v.limit(t))
 	meter.query(b.Snapshot.Set, zone, req.v.qtype, req.reply.Rcode, t)

@@ -133,7 +133,7 @@ func (r *result) node(b *BatchContext, n *zones.Node, v *query, source netip.Add
 func (r *result) steer(b *BatchContext, svc *zones.Service, qtype uint16, v *query, source netip.Addr) {
 	r.service = svc
 	var scope int
-	r.pick, scope, r.ede = v.pick(b, svc, qtype, source)
+	scope, r.ede = v.pick(&r.pick, b, svc, qtype, source)
 	r.scope = max(r.scope, scope)
 	if svc.CNAME {
 		r.pick.N = 1
@@ -148,17 +148,16 @@ func (r *result) steer(b *BatchContext, svc *zones.Service, qtype uint16, v *que
 	r.put(signatures)
 }
 
-// pick returns a service's answer for the client, with its scope and its extended error.
-func (v *query) pick(b *BatchContext, svc *zones.Service, qtype uint16, source netip.Addr) (p steer.Pick, scope int, ede *extended) {
-	c := b.Snapshot.Client(svc, v.asker(source))
-	p = b.Snapshot.Pick(svc, qtype, c, b.Now)
+// pick sets p to a service's answer for the client. It returns the scope and the extended error.
+func (v *query) pick(p *steer.Pick, b *BatchContext, svc *zones.Service, qtype uint16, source netip.Addr) (scope int, ede *extended) {
+	scope = b.Snapshot.PickFor(p, svc, qtype, source, v.ecs.prefix(), b.Now)
 	switch {
 	case p.FailOpen:
 		ede = failOpen
 	case b.Snapshot.Stale:
 		ede = stale
 	}
-	return p, c.Scope(p.Scope), ede
+	return scope, ede
 }
 
 // add adds records to the answer, with their signatures if the client gets them. set can be nil.

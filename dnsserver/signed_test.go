@@ -352,17 +352,3 @@ func TestLimitCountsOctets(t *testing.T) {
 		}
 	}
 }
-
-func BenchmarkSigned(b *testing.B) {
-	s, out := kept(buildSigned(b)), make([]byte, 0, 2048)
-	for _, query := range []string{"ns1 A", "one A +ecs=203.0.113.0/24", "gone A"} {
-		for _, flag := range []string{" +edns", " +do"} {
-			b.Run(query+flag, func(b *testing.B) {
-				q := ask(b, query+flag)
-				for b.Loop() {
-					Answer(out, q, resolver, UDP, s, nil)
-				}
-			})
-		}
-	}
-}

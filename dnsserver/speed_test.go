@@ -3,6 +3,9 @@ package dnsserver
 import (
 	"testing"
 	"time"
+
+	"github.com/nearcast/nearcast/dnsserver/udp"
+	"github.com/nearcast/nearcast/zones"
 )
 
 // The fast way does not allocate.
@@ -27,25 +30,38 @@ func TestFastWayDoesNotAllocate(t *testing.T) {
 	}
 }
 
-// batch is the number of queries that arrive together at a high rate.
-const batch = 64
-
+// BenchmarkAnswer measures the time from a query to its reply, without the kernel. docs/BENCHMARKS.md has its results.
 func BenchmarkAnswer(b *testing.B) {
-	s := kept(build(b, services(), nil))
-	out := make([]byte, 0, 2048)
-	for name, query := range map[string]string{
-		"static": "ns1 A +edns", "nxdomain": "gone A +edns", "steered": "one A +ecs=203.0.113.0/24", "referral": "x.child A +edns", "slow": "alias A +edns",
+	near := zones.ServiceConfig{Name: "near", Regions: services()[0].Regions}
+	unsigned, signed := kept(build(b, append(services(), near), table())), kept(buildSigned(b))
+	limited := *unsigned
+	limited.Limiter, limited.Settings = newLimiter(), settings(b, Config{RateLimit: RateLimitConfig{ResponsesPerSecond: new(maxRate)}})
+	for _, c := range []struct {
+		name, query string
+		of          *BatchContext
+	}{
+		{"static", "ns1 A +edns", unsigned},
+		{"static, with the rate limit", "ns1 A +edns", &limited},
+		{"NXDOMAIN", "gone A +edns", unsigned},
+		{"referral", "x.child A +edns", unsigned},
+		{"nearest, ECS", "near A +ecs=8.8.8.0/24", unsigned},
+		{"weighted, ECS", "one A +ecs=8.8.8.0/24", unsigned},
+		{"signed static", "ns1 A +do", signed},
+		{"signed weighted, ECS", "one A +do +ecs=8.8.8.0/24", signed},
+		{"signed NXDOMAIN", "gone A +do", signed},
+		{"alias", "alias A +edns", unsigned},
 	} {
-		b.Run(name, func(b *testing.B) {
-			q := ask(b, query)
-			meter := newMeter()
+		b.Run(c.name, func(b *testing.B) {
+			q, out, meter, n := ask(b, c.query), make([]byte, 0, maxUDP), newMeter(), 0
 			b.ReportAllocs()
-			began, n := time.Now(), 0
 			for b.Loop() {
-				if n++; n%batch == 0 {
-					s.tick = s.Snapshot.Tick(began.Add(time.Duration(n/batch) * 100 * time.Microsecond))
+				if n++; n%udp.BatchSize == 0 {
+					meter.flush()
+					c.of.Now = c.of.Now.Add(100 * time.Microsecond)
 				}
-				Answer(out, q, resolver, UDP, s, meter)
+				if Answer(out, q, resolver, UDP, c.of, meter) == nil {
+					b.Fatal("no reply")
+				}
 			}
 		})
 	}

@@ -34,7 +34,7 @@ type wrap struct {
 
 // NearWrapped says whether an IPv6 address is beside wrapped IPv4 addresses: it has the same first 64 bits. Tables know no more bits of an IPv6 address, so an answer for
 // the address holds for it alone.
-func (c Client) NearWrapped() bool {
+func (c *Client) NearWrapped() bool {
 	if c.Wrap > 0 || !c.Addr.Is6() {
 		return false
 	}
@@ -45,24 +45,28 @@ func (c Client) NearWrapped() bool {
 
 // NewClient returns the client for a network of bits bits, at most as many as the address has. If bits do not reach
 // into the wrapped address, the network stays an IPv6 network.
-func NewClient(addr netip.Addr, bits int) Client {
-	addr = addr.WithZone("")
-	c := Client{Addr: addr, Bits: bits}
+func NewClient(addr netip.Addr, bits int) (c Client) {
+	c.Set(addr, bits)
+	return c
+}
+
+// Set makes c the result of NewClient.
+func (c *Client) Set(addr netip.Addr, bits int) {
+	c.Bits, c.Wrap = bits, 0
 	if addr.Is6() {
+		addr = addr.WithZone("")
 		for i := range wraps {
-			w := &wraps[i]
-			if bits > w.at && w.contains(addr) {
-				c = Client{Addr: w.inner(addr), Bits: min(bits-w.at, 32), Wrap: w.at}
+			if w := &wraps[i]; bits > w.at && w.contains(addr) {
+				addr, c.Bits, c.Wrap = w.inner(addr), min(bits-w.at, 32), w.at
 				break
 			}
 		}
 	}
-	p, err := c.Addr.Prefix(c.Bits)
+	p, err := addr.Prefix(c.Bits)
 	if err != nil {
 		panic("geo: a client network longer than its address")
 	}
 	c.Addr = p.Addr()
-	return c
 }
 
 // contains works like netip.Prefix.Contains, but also accepts IPv4-mapped addresses.

@@ -32,28 +32,35 @@ const (
 	privateSubnet               // the source address: the client subnet is private, and no override or rule covers it
 )
 
-// Client returns the network that decides the service's answer to the asker. It does not allocate.
-func (s *Snapshot) Client(svc *zones.Service, a Asker) Client {
-	why, bits := noSubnet, 0
+// Client returns the network that decides the service's answer to the asker.
+func (s *Snapshot) Client(svc *zones.Service, a Asker) (c Client) {
+	s.setClient(&c, svc, a.Source, a.Subnet)
+	return c
+}
+
+func (s *Snapshot) setClient(c *Client, svc *zones.Service, source netip.Addr, subnet netip.Prefix) {
 	switch {
-	case !a.Subnet.IsValid():
+	case !subnet.IsValid():
+		c.reason = noSubnet
 	case svc.NoECS:
-		why = subnetsOff
-	case a.Subnet.Bits() == 0:
-		why = emptySubnet
+		c.reason = subnetsOff
+	case subnet.Bits() == 0:
+		c.reason = emptySubnet
 	default:
-		subnet := geo.NewClient(a.Subnet.Addr(), a.Subnet.Bits())
-		private, same := s.Rankings.Table.IsPrivate(subnet.Addr)
+		c.Set(subnet.Addr(), subnet.Bits())
+		private, same := s.Rankings.Table.IsPrivate(c.Addr)
 		if private {
-			named, bits := s.Rankings.services[svc.Index].private.contains(subnet.Addr)
+			named, bits := s.Rankings.services[svc.Index].private.contains(c.Addr)
 			private, same = !named, max(same, bits)
 		}
 		if !private {
-			return Client{subnet, a.Subnet.Addr(), bySubnet, same}
+			c.asked, c.reason, c.bits = subnet.Addr(), bySubnet, same
+			return
 		}
-		why, bits = privateSubnet, same+subnet.Wrap
+		c.reason, c.bits = privateSubnet, same+c.Wrap
 	}
-	return Client{geo.NewClient(a.Source, a.Source.BitLen()), a.Source, why, bits}
+	c.Set(source, source.BitLen())
+	c.asked = source
 }
 
 // Scope returns the ECS scope of a reply. bits is the length of the widest prefix around the client's address with the

@@ -16,23 +16,23 @@ import (
 //
 // Cuts and DNAMEs have no nodes below them. The nodes of a zone inside another zone belong to the inner zone.
 func (s *Set) Find(name []byte) Match {
+	if n := s.names[string(name)]; n != nil {
+		return n.match(0)
+	}
 	labels := 0
 	for i := 0; name[i] != 0; i += 1 + int(name[i]) {
 		labels++
 	}
-	at := 0
-	for ; labels > s.labels; labels-- {
-		at += 1 + int(name[at])
-	}
-	for {
+	for at := 0; labels > 0; {
+		at, labels = at+1+int(name[at]), labels-1
+		if labels > s.labels {
+			continue
+		}
 		if n := s.names[string(name[at:])]; n != nil {
 			return n.match(at)
 		}
-		if name[at] == 0 {
-			return Match{}
-		}
-		at += 1 + int(name[at])
 	}
+	return Match{}
 }
 
 // match returns the result for a name. n is the node with the longest suffix of that name, and at is the offset of this

@@ -44,10 +44,10 @@ func TestDistance(t *testing.T) {
 			f.Single = 1
 		}
 		distances, singles = append(distances, math.Round(km/100)), append(singles, -f.Single) // the forecast uses a sample of networks
-		rows = append(rows, []string{fmt.Sprint(answers), fmt.Sprint(band), fmt.Sprintf("%.0f %%", 100*f.Single), thousands(10*int(math.Round(km/10))) + " km"})
+		rows = append(rows, []string{fmt.Sprint(answers), fmt.Sprint(band), fmt.Sprintf("%.0f %%", 100*f.Single), lab.Thousands(10*int(math.Round(km/10))) + " km"})
 	}
 	if !slices.IsSorted(distances) || !slices.IsSorted(singles) {
 		t.Error("a wider band must give more people two regions, and a longer distance")
 	}
-	publish(t, map[string]string{"distance": table(rows)}, nil)
+	publish(t, map[string]string{"distance": lab.Table(rows)}, nil)
 }

@@ -248,7 +248,7 @@ func TestChromiumAlone(t *testing.T) {
 			}
 		}
 	}
-	publish(t, map[string]string{"alone": table(rows)}, nil)
+	publish(t, map[string]string{"alone": lab.Table(rows)}, nil)
 }
 
 const (
@@ -292,11 +292,11 @@ func TestHealthy(t *testing.T) {
 				late++
 			}
 		}
-		rows = append(rows, []string{setup.Name, thousands(n), thousands(failed), thousands(moved), thousands(late)})
+		rows = append(rows, []string{setup.Name, lab.Thousands(n), lab.Thousands(failed), lab.Thousands(moved), lab.Thousands(late)})
 		wrong := slices.IndexFunc(got.Probes, func(q probe) bool { return q.Setup == s && q.Given != nil && !slices.Equal(q.Given, setup.usual()) })
 		if setup.Server == nearcast && (failed > 0 || moved > 0 || wrong >= 0) {
 			t.Errorf("%s: %d requests failed, and %d went to another region. The first wrong answer to a probe (-1: none): %d", setup.Name, failed, moved, wrong)
 		}
 	}
-	publish(t, map[string]string{"healthy": fmt.Sprintf("%s\nThis run took %.0f minutes, and had %d restarts.\n", table(rows), healthy.Minutes(), restarts)}, nil)
+	publish(t, map[string]string{"healthy": fmt.Sprintf("%s\nThis run took %.0f minutes, and had %d restarts.\n", lab.Table(rows), healthy.Minutes(), restarts)}, nil)
 }

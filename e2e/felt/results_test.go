@@ -7,6 +7,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/nearcast/nearcast/e2e/lab"
 )
 
 // results are the records of some runs with the same plan and the same faults.
@@ -138,10 +140,10 @@ func (c cell) String() string {
 	}
 	text := c.format(0, c.watched)
 	if c.failed > 0 {
-		text += ", " + thousands(c.failed) + " failed"
+		text += ", " + lab.Thousands(c.failed) + " failed"
 	}
 	if c.slow > 0 {
-		text += ", " + thousands(c.slow) + " slow"
+		text += ", " + lab.Thousands(c.slow) + " slow"
 	}
 	return text
 }

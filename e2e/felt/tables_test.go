@@ -2,77 +2,27 @@ package felt
 
 import (
 	"fmt"
-	"maps"
 	"os"
-	"slices"
-	"strconv"
-	"strings"
 	"testing"
 	"time"
+
+	"github.com/nearcast/nearcast/e2e/lab"
 )
 
 const docs = "../../docs/"
 
-// publish prints some parts of docs/FAILOVER.md. With -update, it also writes them between their marks, and writes the files. The results of a test that
-// failed are written, too.
+// publish prints some parts of docs/FAILOVER.md. With -update, it also writes them there, and writes the files. The results of a test that failed are written, too.
 func publish(t *testing.T, parts, files map[string]string) {
 	t.Helper()
-	page, err := os.ReadFile(docs + "FAILOVER.md")
-	if err != nil {
-		t.Error(err)
-	}
-	text := string(page)
-	for _, name := range slices.Sorted(maps.Keys(parts)) {
-		fmt.Printf("\n== %s\n\n%s\n", name, parts[name])
-		mark, end := "<!-- "+name+" -->\n", "<!-- end -->\n"
-		before, rest, _ := strings.Cut(text, mark)
-		if _, after, found := strings.Cut(rest, end); found {
-			text = before + mark + "\n" + parts[name] + "\n" + end + after
-		} else {
-			t.Errorf("FAILOVER.md lacks %q, or the %q after it", mark, end)
-		}
-	}
+	lab.Publish(t, docs+"FAILOVER.md", parts, *update)
 	if !*update {
 		return
 	}
-	all := map[string]string{"FAILOVER.md": text}
-	maps.Copy(all, files)
-	for name, text := range all {
+	for name, text := range files {
 		if err := os.WriteFile(docs+name, []byte(text), 0o644); err != nil {
 			t.Error(err)
 		}
 	}
-}
-
-// table returns a table in Markdown, with columns of equal width. The first row is the head. Rows can be shorter than it.
-func table(rows [][]string) string {
-	widths := make([]int, len(rows[0]))
-	for _, row := range rows {
-		for i, text := range row {
-			widths[i] = max(widths[i], len([]rune(text)))
-		}
-	}
-	var b strings.Builder
-	for n, row := range rows {
-		row = append(row, make([]string, len(widths)-len(row))...)
-		for i, text := range row {
-			fmt.Fprintf(&b, "| %-*s ", widths[i], text)
-		}
-		if b.WriteString("|\n"); n == 0 {
-			for _, width := range widths {
-				b.WriteString("|" + strings.Repeat("-", width+2))
-			}
-			b.WriteString("|\n")
-		}
-	}
-	return b.String()
-}
-
-func thousands(n int) string {
-	if n < 1000 {
-		return strconv.Itoa(n)
-	}
-	return fmt.Sprintf("%s,%03d", thousands(n/1000), n%1000)
 }
 
 // setupTable has a row for each setup.
@@ -84,7 +34,7 @@ func setupTable(head []string, groups []group, cells func(setup) []string) strin
 			rows = append(rows, append([]string{s.Name}, cells(s)...))
 		}
 	}
-	return table(rows)
+	return lab.Table(rows)
 }
 
 func (all results) summary() string {
@@ -92,9 +42,9 @@ func (all results) summary() string {
 	for _, r := range all.records {
 		requests, excused = requests+len(r.Requests), excused+count(r.Requests, func(q request) bool { return q.excused })
 	}
-	text := thousands(requests) + " requests together."
+	text := lab.Thousands(requests) + " requests together."
 	if excused > 0 {
-		text += fmt.Sprintf(" The test machine was overloaded for a moment. %s requests were slow at that time, and count as good.", thousands(excused))
+		text += fmt.Sprintf(" The test machine was overloaded for a moment. %s requests were slow at that time, and count as good.", lab.Thousands(excused))
 	}
 	return text + "\n"
 }
@@ -110,7 +60,7 @@ func (all results) faultTable(fault int, groups []group) string {
 			cells = append(cells, all.cell(fault, s, c).String())
 		}
 		return cells
-	}) + fmt.Sprintf("\nEach cell has about %s requests.\n", thousands(all.cell(fault, groups[0].setups[0], 0).requests))
+	}) + fmt.Sprintf("\nEach cell has about %s requests.\n", lab.Thousands(all.cell(fault, groups[0].setups[0], 0).requests))
 }
 
 // resolverTable says what the users of each resolver felt of a fault. It has only clients without a cache.
@@ -175,9 +125,9 @@ func (all results) returnTable() string {
 			}
 		}
 		if s.Two { // they stay with one of their usual regions
-			return []string{answers.format(1, watched), "(they stay)", thousands(bad)}
+			return []string{answers.format(1, watched), "(they stay)", lab.Thousands(bad)}
 		}
-		return []string{answers.format(1, watched), users.format(0, watched), thousands(bad)}
+		return []string{answers.format(1, watched), users.format(0, watched), lab.Thousands(bad)}
 	})
 }
 
