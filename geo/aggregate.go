@@ -67,19 +67,11 @@ func (a *aggregator) positions() {
 }
 
 func addWeights[K key](a *aggregator, r *runs[K], weight float64) {
-	for i, place := range r.values {
-		if n := a.labelOf[place]; n > 0 {
-			a.means[n].add(a.table.places.location(place).Point, weight*r.width(i))
+	for run := range r.all {
+		if n := a.labelOf[run.value]; n > 0 {
+			a.means[n].add(a.table.places.location(run.value).Point, weight*(float64(run.last-run.first)+1))
 		}
 	}
-}
-
-// width returns the number of keys in run i.
-func (r *runs[K]) width(i int) float64 {
-	if i+1 < len(r.starts) {
-		return float64(r.starts[i+1] - r.starts[i])
-	}
-	return float64(^K(0)-r.starts[i]) + 1
 }
 
 // sortLabels numbers the labels by the number of their runs, the most used first. So most numbers in the file are
@@ -130,12 +122,8 @@ func aggregate[K key](r *runs[K], labelOf []uint32, unit int) []compact.Run {
 	}
 	var votes []vote
 	whole := K(1) << unit
-	for i, place := range r.values {
-		first, last := r.starts[i], ^K(0)
-		if i+1 < len(r.starts) {
-			last = r.starts[i+1] - 1
-		}
-		label := labelOf[place]
+	for run := range r.all {
+		first, last, label := run.first, run.last, labelOf[run.value]
 		if inUnit := first & (whole - 1); inUnit != 0 { // complete the unit that other runs began
 			n := min(uint64(whole-inUnit), uint64(last-first)+1)
 			votes = cast(votes, label, n)

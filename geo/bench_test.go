@@ -34,8 +34,8 @@ func BenchmarkCity(b *testing.B) {
 		lookup func(netip.Addr)
 		addrs  []netip.Addr
 	}{
-		{"place and scope/IPv4", func(a netip.Addr) { lookup(table.net4, table.net6, a) }, v4[:]},
-		{"place and scope/IPv6", func(a netip.Addr) { lookup(table.net4, table.net6, a) }, v6[:]},
+		{"place and scope/IPv4", func(a netip.Addr) { table.Locate(a) }, v4[:]},
+		{"place and scope/IPv6", func(a netip.Addr) { table.Locate(a) }, v6[:]},
 		{"ranking's class and scope/IPv4", func(a netip.Addr) { p.Lookup(a) }, v4[:]},
 		{"ranking's class and scope/IPv6", func(a netip.Addr) { p.Lookup(a) }, v6[:]},
 	} {
@@ -68,22 +68,14 @@ func BenchmarkCity(b *testing.B) {
 
 // rebuild makes a new table from the networks of t, as Load does after it has read them.
 func rebuild(t *Table) *Table {
-	top := noOverrides()
-	for i, first := range t.net4.starts {
-		last := ^uint32(0)
-		if i+1 < len(t.net4.starts) {
-			last = t.net4.starts[i+1] - 1
-		}
-		top.net4.add(first, last, t.net4.values[i])
+	top := noNetworks()
+	for r := range t.net4.all {
+		top.net4.add(r.first, r.last, r.value)
 	}
-	for i, first := range t.net6.starts {
-		last := ^uint64(0)
-		if i+1 < len(t.net6.starts) {
-			last = t.net6.starts[i+1] - 1
-		}
-		top.net6.add(first, last, t.net6.values[i])
+	for r := range t.net6.all {
+		top.net6.add(r.first, r.last, r.value)
 	}
-	return newTable(t.places, top, noOverrides())
+	return newTable(t.places, top, noNetworks())
 }
 
 // A city-size database stays within its limits of memory and build time. The benchmark measures the lookups.
@@ -97,7 +89,7 @@ func TestCitySize(t *testing.T) {
 	if d := time.Since(start); d > 20*time.Second { // 2 s on a quiet machine
 		t.Errorf("built in %v", d)
 	}
-	networks := len(again.net4.starts) + len(again.net6.starts)
+	networks := again.net4.count() + again.net6.count()
 	m := again.Rank(Preference{Sites: someSites(rand.New(rand.NewPCG(1, 1)), 8), BandKM: 250})
 	class := make([]uint32, len(m.Rankings))
 	for i, r := range m.Rankings {

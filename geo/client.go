@@ -112,6 +112,9 @@ const (
 type fences struct {
 	net4 *runs[uint32]
 	net6 *runs[uint64]
+	// The same, for queries.
+	index4 *index[uint32]
+	index6 *index[uint64]
 }
 
 func newFences(overrides *compiled) fences {
@@ -130,10 +133,8 @@ func newFences(overrides *compiled) fences {
 		first, last := range6(netip.PrefixFrom(w.network, w.bits))
 		wrapping = append(wrapping, span[uint64]{first, last, markWrap})
 	}
-	return fences{
-		net4: without(flattened(private4), overrides.net4).finish(),
-		net6: without(flattened(private6), overrides.net6).over(flattened(wrapping)).finish(),
-	}
+	net4, net6 := without(flattened(private4), overrides.net4), without(flattened(private6), overrides.net6).over(flattened(wrapping))
+	return fences{net4, net6, newIndex(net4), newIndex(net6)}
 }
 
 // without removes the marks from networks with a place from an override.
@@ -154,14 +155,9 @@ func flattened[K key](spans []span[K]) *runs[K] {
 	return flatten(spans)
 }
 
-// fence adds the marks to the classes of fenced networks, so that these do not merge with their neighbours.
-func fence[K key](classes, marks *runs[K]) *runs[K] {
-	return combine(classes, marks, func(class, mark uint32) uint32 { return class | mark&markFence })
-}
-
 // IsPrivate tells if addr is private (RFC 6890) and no override covers it. Such a client subnet does not tell where the
 // client is. bits is the length of the widest prefix around addr with the same result. IsPrivate does not allocate.
 func (t *Table) IsPrivate(addr netip.Addr) (is bool, bits int) {
-	mark, bits := lookup(t.fences.net4, t.fences.net6, addr)
+	mark, bits := lookup(t.fences.index4, t.fences.index6, addr)
 	return mark == markPrivate, bits
 }

@@ -43,8 +43,8 @@ func TestIsPrivate(t *testing.T) {
 	for _, network := range []string{"10.1.0.0/16", "192.168.0.0/16", "fd00:1::/32", "11.0.0.0/8"} {
 		overrides = append(overrides, override{network: netip.MustParsePrefix(network), value: place})
 	}
-	plain := newTable(g.places, noOverrides(), noOverrides())
-	with := newTable(g.places, noOverrides(), nest(overrides))
+	plain := newTable(g.places, noNetworks(), noNetworks())
+	with := newTable(g.places, noNetworks(), nest(overrides))
 	type result struct {
 		private bool
 		bits    int
@@ -86,7 +86,7 @@ func TestIsPrivate(t *testing.T) {
 
 // A prefix with one class never crosses the border of a fenced network, unless all addresses have the same class.
 func TestFences(t *testing.T) {
-	table := newTable(newGazetteer().places, noOverrides(), noOverrides())
+	table := newTable(newGazetteer().places, noNetworks(), noNetworks())
 	one := newMap(table, nil, []uint32{0})
 	p := one.Merge([]uint32{5})
 	for _, a := range []string{"8.8.8.8", "2a00::1", "10.1.1.1", "2002::1"} {
@@ -96,10 +96,9 @@ func TestFences(t *testing.T) {
 	}
 	g := newGazetteer()
 	g.number(Location{Country: "FR"})
-	table = newTable(g.places, noOverrides(), noOverrides())
+	table = newTable(g.places, noNetworks(), noNetworks())
 	table.net6 = &runs[uint64]{}
 	table.net6.put(0, 1)
-	table.net6.finish()
 	p = newMap(table, nil, []uint32{0, 1}).Merge([]uint32{5, 6})
 	for _, c := range []struct {
 		addr  string

@@ -62,9 +62,9 @@ func (t *Table) Clients() (all []Crowd) {
 // clientsOf returns an address of each place, from the middle of its longest run. It is not valid if the place has none.
 func clientsOf[K key](net *runs[K], places int) []netip.Addr {
 	all, longest := make([]netip.Addr, places), make([]K, places)
-	for i, place := range net.values {
-		if more := net.last(i) - net.starts[i]; more > longest[place] || !all[place].IsValid() {
-			all[place], longest[place] = address(net.starts[i]+more/2+more%2), more
+	for r := range net.all {
+		if more := r.last - r.first; more > longest[r.value] || !all[r.value].IsValid() {
+			all[r.value], longest[r.value] = address(r.first+more/2+more%2), more
 		}
 	}
 	return all
@@ -117,8 +117,8 @@ func (t *Table) people() []float64 {
 // addresses counts the addresses of each place.
 func addresses[K key](net *runs[K], places int) []float64 {
 	at := make([]float64, places)
-	for i, place := range net.values {
-		at[place] += float64(net.last(i)-net.starts[i]) + 1
+	for r := range net.all {
+		at[r.value] += float64(r.last-r.first) + 1
 	}
 	return at
 }
@@ -147,11 +147,11 @@ func (t *Table) Sample() []Crowd {
 func sample[K key](t *Table, net *runs[K], people []float64) (all []Crowd) {
 	const step = 1. / sampleSize
 	at, next := addresses(net, len(people)), step/2 // people until the next client
-	for i, place := range net.values {
-		size := float64(net.last(i) - net.starts[i])
+	for r := range net.all {
+		place, size := r.value, float64(r.last-r.first)
 		here := people[place] * (size + 1) / at[place]
 		for ; next < here; next += step {
-			all = append(all, Crowd{Location: t.places.location(place), Client: address(net.starts[i] + K(next/here*size))})
+			all = append(all, Crowd{Location: t.places.location(place), Client: address(r.first + K(next/here*size))})
 		}
 		next -= here
 	}
@@ -171,7 +171,7 @@ func (t *Table) Only(clients []Crowd) *Table {
 			net6.put(key6(c.Client), g.number(l))
 		}
 	}
-	out := newTable(g.places, &compiled{net4: net4, net6: net6}, noOverrides())
+	out := newTable(g.places, &compiled{net4: net4, net6: net6}, noNetworks())
 	out.asn = t.asn
 	return out
 }

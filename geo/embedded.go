@@ -24,7 +24,7 @@ func compileEmbedded(g *gazetteer) (*compiled, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &compiled{net4: newRuns[uint32](p.V4.WithGaps() + 1), net6: newRuns[uint64](p.V6.WithGaps() + 1)}
+	c := noNetworks()
 	c.addCompact(&compact.Data{Built: p.Built, Source: p.Source, Labels: p.Labels}, p.V4.All(), p.V6.All(), g)
 	return c, nil
 }
@@ -72,7 +72,7 @@ const (
 // FromCompact compiles a database of the compact form.
 func FromCompact(d *compact.Data) *Table {
 	g := newGazetteer()
-	c := &compiled{net4: newRuns[uint32](len(d.V4)), net6: newRuns[uint64](len(d.V6))}
+	c := noNetworks()
 	c.addCompact(d, slices.Values(d.V4), slices.Values(d.V6), g)
-	return newTable(g.places, c, noOverrides(), c.source)
+	return newTable(g.places, c, noNetworks(), c.source)
 }

@@ -136,7 +136,7 @@ func BenchmarkLoadEmbedded(b *testing.B) {
 func TestAggregate(t *testing.T) {
 	labelOf := []uint32{0, 1, 2, 3}
 	rapid.Check(t, func(t *rapid.T) {
-		r := someRuns[uint32](t, 4).finish()
+		r := someRuns[uint32](t, 4)
 		label := map[uint64]uint32{}
 		covered := uint64(0)
 		for _, run := range aggregate(r, labelOf, unit4) {

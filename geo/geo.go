@@ -85,7 +85,7 @@ type Table struct {
 
 // newTable makes a table from places and the networks that refer to them. networks already includes the overrides.
 func newTable(p places, networks, overrides *compiled, sources ...Source) *Table {
-	return &Table{sources: sources, places: p, fences: newFences(overrides), sum: overrides.sum, net4: networks.net4.finish(), net6: networks.net6.finish()}
+	return &Table{sources: sources, places: p, fences: newFences(overrides), sum: overrides.sum, net4: networks.net4.whole(), net6: networks.net6.whole()}
 }
 
 // Sources returns the files that the table was made from.
@@ -102,7 +102,13 @@ func (t *Table) Sum() string {
 
 // Locate returns the location of an address and the widest network around it with the same location.
 func (t *Table) Locate(addr netip.Addr) (Location, netip.Prefix) {
-	place, bits := lookup(t.net4, t.net6, addr)
+	var place uint32
+	var bits int
+	if addr.Is4() {
+		place, bits = t.net4.lookup(key4(addr))
+	} else {
+		place, bits = t.net6.lookup(key6(addr))
+	}
 	network, _ := addr.Prefix(bits) // bits are of addr's family
 	return t.places.location(place), network
 }
@@ -131,8 +137,8 @@ type Map struct {
 }
 
 func newMap(t *Table, rankings []Ranking, byPlace []uint32) *Map {
-	net4, net6 := fence(t.net4.mapped(byPlace), t.fences.net4), fence(t.net6.mapped(byPlace), t.fences.net6)
-	return &Map{rankings, t, byPlace, &Partition{net4: net4.finish(), net6: net6.finish()}}
+	class := func(place, mark uint32) uint32 { return byPlace[place] | mark&markFence } // fenced networks do not merge with their neighbours
+	return &Map{rankings, t, byPlace, &Partition{net4: newIndex(combine(t.net4, t.fences.net4, class)), net6: newIndex(combine(t.net6, t.fences.net6, class))}}
 }
 
 // Merge compiles a Partition, where class[r] is the class of ranking r. Neighbours with the same class become one network. It takes some milliseconds.
@@ -147,13 +153,13 @@ func (m *Map) Merge(class []uint32) *Partition {
 		}
 		return &Partition{m.Whole.net4, m.Whole.net6, via}
 	}
-	return &Partition{net4: m.Whole.net4.mapped(class).finish(), net6: m.Whole.net6.mapped(class).finish()}
+	return &Partition{net4: m.Whole.net4.mapped(class), net6: m.Whole.net6.mapped(class)}
 }
 
 // A Partition maps each network to its class. It is immutable.
 type Partition struct {
-	net4 *runs[uint32]
-	net6 *runs[uint64]
+	net4 *index[uint32]
+	net6 *index[uint64]
 	via  []uint32 // the class for each value of the runs, if they belong to another partition; otherwise nil
 }
 
@@ -171,7 +177,7 @@ func (p *Partition) Lookup(addr netip.Addr) (class uint32, bits int) {
 // Size returns the memory that the partition takes, in bytes.
 func (p *Partition) Size() int { return p.net4.size() + p.net6.size() }
 
-func lookup(net4 *runs[uint32], net6 *runs[uint64], addr netip.Addr) (value uint32, bits int) {
+func lookup(net4 *index[uint32], net6 *index[uint64], addr netip.Addr) (value uint32, bits int) {
 	if addr.Is4() {
 		return net4.lookup(key4(addr))
 	}

@@ -24,18 +24,19 @@ type fields struct {
 	state         string
 	region        string // name, or code if there is a regionName
 	regionName    string
-	city          string
+	city          mmdbdata.Cursor // read only if it matters
+	hasCity       bool
 	point         Point // NaN: unknown
 }
 
 // readLocation reads the record at c, in the layout of any vendor.
-func readLocation(c mmdbdata.Cursor) (Location, error) {
-	r := recordReader{}
+func (r *recordReader) readLocation(c mmdbdata.Cursor) (Location, error) {
+	r.values = 0
 	f := fields{point: Point{math.NaN(), math.NaN()}}
 	for name, value := range r.fields(c) {
-		f.read(&r, name, value)
+		f.read(r, name, value)
 	}
-	l := f.location()
+	l := f.location(r)
 	for _, text := range [...]string{l.Country, l.Continent, l.Subdivision} {
 		if !utf8.ValidString(text) {
 			r.fail(errors.New("text that is not UTF-8"))
@@ -47,19 +48,17 @@ func readLocation(c mmdbdata.Cursor) (Location, error) {
 func (f *fields) read(r *recordReader, name []byte, value mmdbdata.Cursor) {
 	switch string(name) {
 	case "country":
-		f.country = r.text(value, "iso_code")
+		f.country = r.countries.get(r, value, (*recordReader).isoCode)
 	case "country_code":
 		f.countryCode = r.text(value)
 	case "registered_country":
-		f.registered = r.text(value, "iso_code")
+		f.registered = r.countries.get(r, value, (*recordReader).isoCode)
 	case "continent":
-		f.continent = r.text(value, "code")
+		f.continent = r.continents.get(r, value, (*recordReader).code)
 	case "continent_code":
 		f.continentCode = r.text(value)
 	case "subdivisions":
-		if first, ok := r.first(value); ok {
-			f.state = firstOf(r.text(first, "names", "en"), r.text(first, "iso_code"))
-		}
+		f.state = r.subdivisions.get(r, value, (*recordReader).subdivision)
 	case "state1":
 		f.state = r.text(value)
 	case "region":
@@ -67,7 +66,7 @@ func (f *fields) read(r *recordReader, name []byte, value mmdbdata.Cursor) {
 	case "region_name":
 		f.regionName = r.text(value)
 	case "city":
-		f.city = r.text(value, "names", "en")
+		f.city, f.hasCity = value, true
 	case "location":
 		f.point = r.location(value)
 	case "latitude", "lat":
@@ -78,7 +77,7 @@ func (f *fields) read(r *recordReader, name []byte, value mmdbdata.Cursor) {
 }
 
 // location combines the fields into a location.
-func (f *fields) location() Location {
+func (f *fields) location(r *recordReader) Location {
 	l := Location{
 		Point:       f.point,
 		Known:       true, // complete clears it if the point is not valid
@@ -90,7 +89,7 @@ func (f *fields) location() Location {
 		l.Country, l.Continent = code(f.registered), "" // the continent belongs to another country, or is missing
 	}
 	// Without a subdivision and city, the position is only the middle of the country's area.
-	return complete(l, l.Subdivision != "" || f.city != "")
+	return complete(l, l.Subdivision != "" || f.hasCity && r.text(f.city, "names", "en") != "")
 }
 
 // complete adds the continent to a location from its country. If there is no exact position, it uses the country's
@@ -137,7 +136,41 @@ const maxValues = 500
 // A recordReader reads the values of a record. It keeps the first error, so that callers check only once.
 type recordReader struct {
 	err    error
-	values int // that were read from maps
+	values int // that were read from the maps of this record
+
+	countries, continents, subdivisions sharedTexts
+}
+
+// sharedTexts are texts by the position of their value in the file. Most records point to values that others have, too.
+type sharedTexts map[uint]string
+
+// maxSharedTexts is far more than the world has subdivisions. A file that shares no values needs no more memory.
+const maxSharedTexts = 1 << 15
+
+func (s *sharedTexts) get(r *recordReader, c mmdbdata.Cursor, read func(*recordReader, mmdbdata.Cursor) string) string {
+	at, err := c.Offset()
+	text, known := (*s)[at]
+	if err != nil || !known {
+		if *s == nil || len(*s) == maxSharedTexts {
+			*s = sharedTexts{}
+		}
+		text = read(r, c)
+		(*s)[at] = text
+	}
+	return text
+}
+
+func (r *recordReader) isoCode(c mmdbdata.Cursor) string { return r.text(c, "iso_code") }
+
+func (r *recordReader) code(c mmdbdata.Cursor) string { return r.text(c, "code") }
+
+// subdivision returns the name of the first one in a list.
+func (r *recordReader) subdivision(list mmdbdata.Cursor) string {
+	first, ok := r.first(list)
+	if !ok {
+		return ""
+	}
+	return firstOf(r.text(first, "names", "en"), r.isoCode(first))
 }
 
 func (r *recordReader) fail(err error) {

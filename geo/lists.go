@@ -83,7 +83,7 @@ func (t *Table) WithLists(all []List) *Table {
 		}
 		return n
 	}
-	out.net4, out.net6 = combine(t.net4, in4, place).finish(), combine(t.net6, in6, place).finish()
+	out.net4, out.net6 = combine(t.net4, in4, place), combine(t.net6, in6, place)
 	return &out
 }
 

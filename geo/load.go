@@ -27,7 +27,7 @@ func Load(cfg Config, dir string, sites []Site, prev *Table, report Reporter) *T
 	g := newGazetteer()
 	var sources []Source
 	overrides := loadOverrides(cfg, dir, sites, g, problem)
-	networks := noOverrides()
+	networks := noNetworks()
 	for i, path := range cfg.Database {
 		db, err := readDatabase(file.Absolute(dir, path), locationsOf(g))
 		if err != nil {
@@ -71,9 +71,10 @@ func Load(cfg Config, dir string, sites []Site, prev *Table, report Reporter) *T
 
 // locationsOf reads locations. The values are their numbers in the gazetteer.
 func locationsOf(g *gazetteer) valueReader {
+	var r recordReader
 	return valueReader{
 		read: func(c mmdbdata.Cursor) (uint32, error) {
-			l, err := readLocation(c)
+			l, err := r.readLocation(c)
 			if err == nil && len(g.spots) > maxSpots {
 				err = fmt.Errorf("more than %d different locations", maxSpots)
 			}
@@ -83,14 +84,14 @@ func locationsOf(g *gazetteer) valueReader {
 	}
 }
 
-// noOverrides returns a partition without any network.
-func noOverrides() *compiled { return &compiled{net4: &runs[uint32]{}, net6: &runs[uint64]{}} }
+// noNetworks returns a partition without any network.
+func noNetworks() *compiled { return &compiled{net4: &runs[uint32]{}, net6: &runs[uint64]{}} }
 
 // loadOverrides reads the overrides into a partition. They take precedence over the databases.
 func loadOverrides(cfg Config, dir string, sites []Site, g *gazetteer, problem Reporter) *compiled {
 	path := cfg.Overrides
 	if path == "" {
-		return noOverrides()
+		return noNetworks()
 	}
 	report := func(line int, found, accepted string) {
 		at := path

@@ -2,8 +2,10 @@ package geo
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"io"
+	"os"
 	"syscall"
 
 	"github.com/oschwald/maxminddb-golang/v2"
@@ -18,6 +20,8 @@ const (
 	maxDatabase = 4 << 30
 	// maxSpots is the most distinct locations. A city-size database has about 300,000.
 	maxSpots = 1 << 24
+	// maxMetadata is the most bytes of the metadata at the end of a file, as the format says.
+	maxMetadata = 128 << 10
 )
 
 // metadataMarker separates the data of a MaxMind DB from the metadata.
@@ -37,103 +41,96 @@ type valueReader struct {
 	isLocated func(value uint32) bool               // counts for Source.Located
 }
 
-// readDatabase reads and checks a .mmdb file (MaxMind DB format 2.0) and compiles it.
+// readDatabase reads and checks a .mmdb file (MaxMind DB format 2.0) and compiles it. The file is not mapped, because another process could truncate it meanwhile.
 func readDatabase(path string, of valueReader) (*compiled, error) {
-	db, free, err := readFile(path)
-	if err != nil {
-		return nil, err
-	}
-	defer free()
-	reader, err := maxminddb.OpenBytes(db)
-	if err != nil {
-		return nil, fmt.Errorf("not a MaxMind DB: %w", err)
-	}
-	return compile(db, &reader.Metadata, of)
-}
-
-// readFile reads a file into memory outside of Go's heap, so that its size does not delay the next garbage collection.
-// The memory must not be used after free. The file is not mapped, because another process could change it during the
-// reading.
-func readFile(path string) (all []byte, free func(), err error) {
 	f, info, err := file.Open(file.Anywhere, path)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	defer f.Close()
 	if info.Size() == 0 || info.Size() > maxDatabase {
-		return nil, nil, fmt.Errorf("not a MaxMind DB: %d bytes, accepted are 1 to %d", info.Size(), maxDatabase)
+		return nil, fmt.Errorf("not a MaxMind DB: %d bytes, accepted are 1 to %d", info.Size(), maxDatabase)
 	}
-	all, err = syscall.Mmap(-1, 0, int(info.Size()), syscall.PROT_READ|syscall.PROT_WRITE, syscall.MAP_ANON|syscall.MAP_PRIVATE)
-	if err != nil {
-		return nil, nil, fmt.Errorf("%d bytes of memory to read it: %w", info.Size(), err)
+	c, err := compile(f, int(info.Size()), of)
+	if now, failed := f.Stat(); failed != nil || now.Size() != info.Size() || !now.ModTime().Equal(info.ModTime()) {
+		return nil, errors.New("the file changed while it was read")
 	}
-	free = func() { syscall.Munmap(all) }
-	if _, err := io.ReadFull(f, all); err != nil {
-		free()
-		return nil, nil, err
-	}
-	return all, free, nil
+	return c, err
 }
 
-// compile converts a database to runs. It reads each record once. Then it walks through the search tree twice: the
-// first walk counts the runs, and the second one fills tables of the right size.
-func compile(db []byte, m *maxminddb.Metadata, of valueReader) (*compiled, error) {
-	tree, err := newSearchTree(db, m)
+// compile converts a database to runs. It reads each record once, and then walks through the search tree.
+func compile(f io.ReaderAt, size int, of valueReader) (*compiled, error) {
+	m, all, err := readData(f, size, of)
 	if err != nil {
 		return nil, err
 	}
-	data := db[len(tree.nodes)-separatorSize : bytes.LastIndex(db, metadataMarker)]
-	all, err := readRecords(data, of.read)
-	if err != nil {
-		return nil, fmt.Errorf("corrupt: %w", err)
-	}
-	n4, err := countRuns[uint32](tree, all)
-	if err != nil {
-		return nil, fmt.Errorf("corrupt: %w", err)
-	}
-	n6, err := countRuns[uint64](tree, all)
-	if err != nil {
-		return nil, fmt.Errorf("corrupt: %w", err)
-	}
+	tree := newSearchTree(f, &m)
 	c := &compiled{source: Source{Type: m.DatabaseType, Built: m.BuildTime().UTC()}}
-	if err := all.summarize(&c.source, of.isLocated); err != nil {
-		return nil, err
+	if c.net4, err = makeRuns[uint32](tree, all); err == nil {
+		c.net6, err = makeRuns[uint64](tree, all)
 	}
-	c.net4, c.net6 = makeRuns[uint32](tree, all, n4), makeRuns[uint64](tree, all, n6)
-	return c, nil
+	if err != nil {
+		return nil, fmt.Errorf("corrupt: %w", err)
+	}
+	return c, all.summarize(&c.source, of.isLocated)
 }
 
-// countRuns checks the search tree for one address family, and counts the networks of each record and the runs.
-func countRuns[K key](tree *searchTree, all *records) (n int, err error) {
-	last := ^uint32(0)
-	err = walk(tree, func(_ K, _ int, data uint32) error {
-		r, err := all.at(data)
-		if err != nil {
-			return err
-		}
-		r.networks++
-		if r.value != last {
-			n, last = n+1, r.value
-		}
-		return nil
-	})
-	return n, err
+// readData reads all that follows the search tree. It uses memory outside of Go's heap, so that this is free again at once.
+func readData(f io.ReaderAt, size int, of valueReader) (m maxminddb.Metadata, all *records, err error) {
+	db, err := syscall.Mmap(-1, 0, size, syscall.PROT_READ|syscall.PROT_WRITE, syscall.MAP_ANON|syscall.MAP_PRIVATE)
+	if err != nil {
+		return m, nil, fmt.Errorf("%d bytes of memory to read it: %w", size, err)
+	}
+	defer syscall.Munmap(db)
+	readFrom := func(at int) error { // the part before stays empty, and takes no memory
+		_, err := f.ReadAt(db[at:], int64(at))
+		return err
+	}
+	if err := readFrom(max(size-maxMetadata, 0)); err != nil {
+		return m, nil, err
+	}
+	reader, err := maxminddb.OpenBytes(db)
+	if err != nil {
+		return m, nil, fmt.Errorf("not a MaxMind DB: %w", err)
+	}
+	m, end := reader.Metadata, bytes.LastIndex(db, metadataMarker)
+	if err := checkFormat(&m); err != nil {
+		return m, nil, err
+	}
+	begin := int(m.NodeCount * m.RecordSize / 4) // maxminddb has compared it with the size of the file
+	useHugePages(db[begin&^(os.Getpagesize()-1):])
+	if err := readFrom(begin); err != nil {
+		return m, nil, err
+	}
+	if all, err = readRecords(db[begin:end], of.read); err != nil {
+		return m, nil, fmt.Errorf("corrupt: %w", err)
+	}
+	return m, all, nil
 }
 
-// makeRuns makes about n runs of a search tree that countRuns has checked.
-func makeRuns[K key](tree *searchTree, all *records, n int) *runs[K] {
-	out := newRuns[K](n)
-	last, known := K(0), false // the last network that is narrower than a key
-	walk(tree, func(first K, bits int, data uint32) error {
-		r, _ := all.at(data)
-		if bits > keyBits[K]() {
-			if known && first == last {
-				return nil // the first network that has a place stands for all that share a key
+// makeRuns makes the runs of one address family, and counts the networks of each record.
+func makeRuns[K key](tree *searchTree, all *records) (*runs[K], error) {
+	out := &runs[K]{}
+	narrow, known := K(0), false // the last network that is narrower than a key
+	return out, walk(tree, func(networks []network[K]) error {
+		var values [walkStep]uint32
+		for i, n := range networks { // in a loop of its own, the processor waits for many records at the same time
+			r := all.at(n.data)
+			if r == nil {
+				return errNoRecord
 			}
-			last, known = first, r.value != 0
+			r.networks++
+			values[i] = r.value
 		}
-		out.put(first, r.value)
+		for i, n := range networks {
+			if int(n.bits) > keyBits[K]() {
+				if known && n.first == narrow {
+					continue // the first network that has a place stands for all that share a key
+				}
+				narrow, known = n.first, values[i] != 0
+			}
+			out.put(n.first, values[i])
+		}
 		return nil
 	})
-	return out
 }

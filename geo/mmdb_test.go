@@ -172,7 +172,7 @@ func TestRecordsWithManyPointers(t *testing.T) {
 	const toFirst = "\x20\x00"
 	for name, c := range map[string]struct{ data, want string }{
 		"few values":        {entries(300) + "\xe1\x47country" + toFirst, ""},
-		"many values":       {entries(300) + "\xe2" + strings.Repeat("\x47country"+toFirst, 2), "record 2 of its data: more than 500 values"},
+		"many values":       {entries(300) + "\xe2\x47country" + toFirst + "\x49continent" + toFirst, "record 2 of its data: more than 500 values"},
 		"a pointer":         {entries(300) + toFirst, "record 1 of its data: a pointer in place of a record"},
 		"a record too long": {"\xe0" + entries(maxRecord/2), "record 2 of its data: 8195 bytes, more than 8192"},
 	} {

@@ -33,7 +33,7 @@ func readOverrides(path string, sites []Site, g *gazetteer, problem func(line in
 	f, _, err := file.Open(file.Anywhere, path)
 	if err != nil {
 		problem(0, err.Error(), "a file that can be read")
-		return noOverrides()
+		return noNetworks()
 	}
 	defer f.Close()
 	if told := problem; file.IsLink(path) && !file.IsPublic(path) {
@@ -65,10 +65,10 @@ func parseOverrides(text io.Reader, sites []Site, g *gazetteer, problem func(lin
 	for n := 1; lines.Scan(); n++ {
 		if n > maxOverrides {
 			problem(n, "one line more", fmt.Sprintf("at most %d lines", maxOverrides))
-			return noOverrides()
+			return noNetworks()
 		}
 		if p.parse(n, lines.Text()); problems >= maxOverrideProblems {
-			return noOverrides()
+			return noNetworks()
 		}
 	}
 	if err := lines.Err(); err != nil {

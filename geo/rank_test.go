@@ -23,7 +23,7 @@ func syntheticTable(n int) *Table {
 		}
 	}
 	n4 := n * 64 / 100 // the share of IPv4 in DB-IP's City Lite
-	t := &Table{places: g.places, net4: &runs[uint32]{}, net6: &runs[uint64]{}, fences: newFences(noOverrides())}
+	t := &Table{places: g.places, net4: &runs[uint32]{}, net6: &runs[uint64]{}, fences: newFences(noNetworks())}
 	country := 0
 	place := func() uint32 {
 		if rng.IntN(40) == 0 {
@@ -31,19 +31,15 @@ func syntheticTable(n int) *Table {
 		}
 		return countries[country][rng.IntN(len(countries[country]))]
 	}
-	t.net4.starts, t.net4.values = make([]uint32, 0, n4), make([]uint32, 0, n4)
-	t.net6.starts, t.net6.values = make([]uint64, 0, n-n4), make([]uint32, 0, n-n4)
 	step4, step6 := (1<<32)/uint64(n4), uint64(1)<<61/uint64(n-n4)
 	t.net4.put(0, 0)
 	for i := range uint64(n4) {
-		t.net4.put(uint32(i*step4+rng.Uint64N(step4)), place())
+		t.net4.put(uint32(i*step4+rng.Uint64N(step4))&^0xF, place())
 	}
 	t.net6.put(0, 0)
 	for i := range uint64(n - n4) {
-		t.net6.put(indexBase6+i*step6+rng.Uint64N(step6), place())
+		t.net6.put((indexBase6+i*step6+rng.Uint64N(step6))&^(1<<32-1), place())
 	}
-	t.net4.finish()
-	t.net6.finish()
 	return t
 }
 
@@ -141,7 +137,7 @@ func TestRankLocation(t *testing.T) {
 			t.Errorf("%s: order %v reach %v, want %v and %v", name, r.Order, r.Reach, c.order, c.reach)
 		}
 		for i, s := range c.sites {
-			if c.l.Known && math.Abs(km[i]-haversine(c.l.Point, s.Point)) > 1e-6 || !c.l.Known && !math.IsNaN(km[i]) {
+			if c.l.Known && math.Abs(km[i]-haversine(c.l.Point, s.Point)) > 0.001 || !c.l.Known && !math.IsNaN(km[i]) {
 				t.Errorf("%s: %s at %v km", name, s.Name, km[i])
 			}
 		}
@@ -163,6 +159,14 @@ func TestRankIsDeterministic(t *testing.T) {
 		want := near.Rank(table.places.location(uint32(place)))
 		if got := m.Rankings[n]; !slices.Equal(got.Order, want.Order) || !slices.Equal(got.Reach, want.Reach) {
 			t.Fatalf("place %d: %v, want %v", place, got, want)
+		}
+	}
+}
+
+func TestArcSine(t *testing.T) {
+	for x := 0.0; x <= 1; x += 1. / 4096 {
+		if km := 2 * earthKM * math.Abs(arcSine(x)-math.Asin(x)); km > 0.001 {
+			t.Fatalf("at %v: %v km wrong", x, km)
 		}
 	}
 }

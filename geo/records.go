@@ -33,7 +33,7 @@ type record struct {
 // readRecords reads the records between the search tree and the metadata. They follow each other without gaps. read returns the value of one. It is called when the
 // sizes of all records are known to be accepted: a small file with large records and many pointers to them would take hours.
 func readRecords(data []byte, read func(mmdbdata.Cursor) (uint32, error)) (*records, error) {
-	r := &records{index: make([]uint32, 0, len(data)/blockSize+1)}
+	r := &records{all: make([]record, 0, len(data)/blockSize), index: make([]uint32, 0, len(data)/blockSize+1)}
 	d := mmdbdata.NewDecoder(data[separatorSize:], 0)
 	for {
 		at := d.Offset() + separatorSize
@@ -67,19 +67,19 @@ func readRecords(data []byte, read func(mmdbdata.Cursor) (uint32, error)) (*reco
 
 var errNoRecord = errors.New("its search tree points to where no record begins")
 
-// at returns the record that begins at the given octet.
-func (r *records) at(octet uint32) (*record, error) {
+// at returns the record that begins at the given octet, nil if there is none.
+func (r *records) at(octet uint32) *record {
 	if octet == 0 {
-		return &r.none, nil
+		return &r.none
 	}
 	if i := int(octet / blockSize); i < len(r.index) {
 		for n := int(r.index[i]); n < len(r.all) && r.all[n].begin <= octet; n++ {
 			if r.all[n].begin == octet {
-				return &r.all[n], nil
+				return &r.all[n]
 			}
 		}
 	}
-	return nil, errNoRecord
+	return nil
 }
 
 // summarize counts the networks that have a record, and the networks whose value is located.

@@ -1,8 +1,10 @@
 package geo
 
 import (
+	"encoding/binary"
 	"math/bits"
 	"slices"
+	"sort"
 	"unsafe"
 )
 
@@ -13,33 +15,40 @@ type key interface{ uint32 | uint64 }
 // keyBits is the length of a key in bits.
 func keyBits[K key]() int { return int(unsafe.Sizeof(K(0))) * 8 }
 
-// runs divides one address family into consecutive ranges. Run i begins at starts[i], ends before starts[i+1], and has
-// values[i]. The first run begins at 0. Neighbours always have different values, so each run is as wide as possible.
+// runs divides one address family into consecutive ranges, each with a value. The first run begins at 0. Neighbours always have different values, so each run is as wide
+// as possible.
+//
+// A city database has 8 million runs, and a director has two of them during a reload. So most runs are packed into five bytes. For queries, see index.
 type runs[K key] struct {
+	blocks []block[K]
+	// The runs after the blocks, which put can still change. Run i ends before starts[i+1].
 	starts []K
 	values []uint32
-	index  []uint32 // index[i] is the run that contains the address base + i<<shift
-	base   K
-	shift  uint
 }
 
-// newRuns returns an empty partition with room for n runs.
-func newRuns[K key](n int) *runs[K] {
-	return &runs[K]{starts: make([]K, 0, n), values: make([]uint32, 0, n)}
+// A block has blockRuns runs. Each is a number of 40 bits: the value, and then the width of the run as a factor and a power of two. If a run does not fit, the number
+// is 0, and the value and the width follow in full.
+type block[K key] struct {
+	first K
+	data  []byte
 }
 
-// last returns the last address of run i.
-func (r *runs[K]) last(i int) K {
-	if i+1 < len(r.starts) {
-		return r.starts[i+1] - 1
-	}
-	return ^K(0)
+const (
+	blockRuns             = 256 // to find a run takes less than 1 µs
+	valueBits, factorBits = 24, 10
+	shortRun, longRun     = 5, 5 + 4 + 8 // bytes
+)
+
+// A run is the addresses from first to last.
+type run[K key] struct {
+	first, last K
+	value       uint32
 }
 
 // none tells if all addresses have the value 0.
-func (r *runs[K]) none() bool {
-	return len(r.starts) == 0 || len(r.starts) == 1 && r.values[0] == 0
-}
+func (r *runs[K]) none() bool { return r.count() == 0 || r.count() == 1 && r.values[0] == 0 }
+
+func (r *runs[K]) count() int { return len(r.blocks)*blockRuns + len(r.starts) }
 
 // put sets the value of all addresses from start on. Calls come with ascending starts, and the first start is 0.
 func (r *runs[K]) put(start K, value uint32) {
@@ -55,6 +64,111 @@ func (r *runs[K]) put(start K, value uint32) {
 		return
 	}
 	r.starts, r.values = append(r.starts, start), append(r.values, value)
+	if n == blockRuns+2 {
+		r.pack()
+	}
+}
+
+// pack makes a block of the first runs. Later calls of put change at most the last two.
+func (r *runs[K]) pack() {
+	var room [blockRuns*longRun + 8]byte
+	at := 0
+	for i, value := range r.values[:blockRuns] {
+		width := uint64(r.starts[i+1] - r.starts[i])
+		power := uint64(bits.TrailingZeros64(width))
+		if factor := width >> power; factor < 1<<factorBits && value < 1<<valueBits {
+			binary.LittleEndian.PutUint64(room[at:], (power<<factorBits|factor)<<valueBits|uint64(value))
+			at += shortRun
+		} else {
+			binary.LittleEndian.PutUint32(room[at+shortRun:], value)
+			binary.LittleEndian.PutUint64(room[at+shortRun+4:], width)
+			at += longRun
+		}
+	}
+	r.blocks = append(r.blocks, block[K]{r.starts[0], slices.Clone(room[:at])})
+	r.starts, r.values = append(r.starts[:0], r.starts[blockRuns:]...), append(r.values[:0], r.values[blockRuns:]...)
+}
+
+// A cursor reads runs in ascending order.
+type cursor[K key] struct {
+	run[K]
+	of    *runs[K]
+	data  []byte // the rest of a block
+	block int    // the next one
+	tail  int    // the next position in starts
+}
+
+// from returns a cursor before the first run of a block, or before the runs after all blocks.
+func (r *runs[K]) from(block int) cursor[K] {
+	c := cursor[K]{of: r, block: block}
+	if block < len(r.blocks) {
+		c.last = r.blocks[block].first - 1
+	}
+	return c
+}
+
+// next moves to the next run. It returns false if there is none.
+func (c *cursor[K]) next() bool {
+	if len(c.data) == 0 {
+		if c.block == len(c.of.blocks) {
+			return c.nextUnpacked()
+		}
+		c.data = c.of.blocks[c.block].data
+		c.block++
+	}
+	short := uint64(binary.LittleEndian.Uint32(c.data)) | uint64(c.data[4])<<32
+	width, size := short>>valueBits&(1<<factorBits-1)<<(short>>(valueBits+factorBits)), shortRun
+	if c.value = uint32(short) & (1<<valueBits - 1); short == 0 {
+		c.value, width, size = binary.LittleEndian.Uint32(c.data[shortRun:]), binary.LittleEndian.Uint64(c.data[shortRun+4:]), longRun
+	}
+	c.first, c.last, c.data = c.last+1, c.last+K(width), c.data[size:]
+	return true
+}
+
+func (c *cursor[K]) nextUnpacked() bool {
+	r := c.of
+	if c.tail == len(r.starts) {
+		return false
+	}
+	c.run = run[K]{r.starts[c.tail], ^K(0), r.values[c.tail]}
+	if c.tail++; c.tail < len(r.starts) {
+		c.last = r.starts[c.tail] - 1
+	}
+	return true
+}
+
+// all yields all runs.
+func (r *runs[K]) all(yield func(run[K]) bool) {
+	for c := r.from(0); c.next() && yield(run[K]{c.first, c.last, c.value}); {
+	}
+}
+
+// lookup returns the value at a, and the length of the widest prefix around a with this value.
+func (r *runs[K]) lookup(a K) (value uint32, length int) {
+	block := len(r.blocks)
+	if block > 0 && a < r.starts[0] {
+		block = sort.Search(block, func(i int) bool { return r.blocks[i].first > a }) - 1
+	}
+	c := r.from(block)
+	for c.next() && c.last < a {
+	}
+	return c.value, widest(a, c.first, c.last)
+}
+
+// widest returns the length of the widest prefix around a between first and last. It is one bit longer than the bits that a shares with the nearer of the two addresses
+// outside.
+func widest[K key](a, first, last K) int {
+	if first == 0 && last == ^K(0) {
+		return 0
+	}
+	differ := ^K(0)
+	if first > 0 {
+		differ = a ^ (first - 1)
+	}
+	if last < ^K(0) {
+		differ = min(differ, a^(last+1))
+	}
+	return keyBits[K]() - bits.Len64(uint64(differ)) + 1
 }
 
 // add sets the value of the addresses from first to last. Calls come in ascending order. Addresses between their ranges
@@ -87,123 +201,37 @@ func (r *runs[K]) over(under *runs[K]) *runs[K] {
 
 // combine returns runs with the result of value for the values of a and b.
 func combine[K key](a, b *runs[K], value func(a, b uint32) uint32) *runs[K] {
-	out := newRuns[K](len(a.starts) + len(b.starts))
-	for i, j := 0, 0; ; {
-		out.put(max(a.starts[i], b.starts[j]), value(a.values[i], b.values[j]))
-		nextI, nextJ := i+1 < len(a.starts), j+1 < len(b.starts)
-		switch {
-		case !nextI && !nextJ:
+	out, x, y := &runs[K]{}, a.from(0), b.from(0)
+	x.next()
+	y.next()
+	for {
+		out.put(max(x.first, y.first), value(x.value, y.value))
+		end := min(x.last, y.last)
+		if end == ^K(0) {
 			return out
-		case !nextJ || nextI && a.starts[i+1] < b.starts[j+1]:
-			i++
-		case !nextI || b.starts[j+1] < a.starts[i+1]:
-			j++
-		default:
-			i, j = i+1, j+1
+		}
+		if x.last == end {
+			x.next()
+		}
+		if y.last == end {
+			y.next()
 		}
 	}
 }
 
-// same returns a finished partition in which all addresses have one value.
-func same[K key](value uint32) *runs[K] {
-	r := newRuns[K](1)
-	r.put(0, value)
-	return r.finish()
-}
-
-// mapped returns r with each value v replaced by to[v]. Marks of fences stay. It merges neighbours that became equal.
-func (r *runs[K]) mapped(to []uint32) *runs[K] {
-	last := ^uint32(0)
-	n := 0
-	for i, v := range r.values { // count first, because the result is kept and should have no unused room
-		if c := to[v&^markFence] | v&markFence; i == 0 || c != last {
-			n, last = n+1, c
-		}
-	}
-	out := newRuns[K](n)
-	for i, v := range r.values {
-		if c := to[v&^markFence] | v&markFence; i == 0 || c != last {
-			out.starts, out.values = append(out.starts, r.starts[i]), append(out.values, c)
-			last = c
-		}
-	}
-	return out
-}
-
-// Indices cover all of IPv4, and the global unicast addresses of IPv6, 2000::/3 (RFC 4291, section 2.4). Other
-// addresses are found by binary search only.
-const (
-	indexBase6  = 0x2000 << 48
-	indexSpan6  = 61 // bits
-	indexSpan4  = 32
-	indexBits4  = 18 // at most: 1 MiB
-	indexBits6  = 20 // at most: 4 MiB
-	spareShare  = 16 // at most one in so many elements may be unused
-	runsPerCell = 4  // an index with fewer runs per cell gains nothing
-)
-
-// finish makes the index. Small partitions get small indices, because a director keeps one partition for each distinct
-// choice.
-func (r *runs[K]) finish() *runs[K] {
-	if len(r.starts) == 0 {
+// whole returns r. If it has no run yet, all addresses get the value 0.
+func (r *runs[K]) whole() *runs[K] {
+	if r.count() == 0 {
 		r.put(0, 0)
-	}
-	if cap(r.starts) > len(r.starts)+len(r.starts)/spareShare { // it is kept for long
-		r.starts, r.values = slices.Clone(r.starts), slices.Clone(r.values)
-	}
-	base, span, most := K(0), indexSpan4, indexBits4
-	if keyBits[K]() == 64 {
-		b := uint64(indexBase6)
-		base, span, most = K(b), indexSpan6, indexBits6
-	}
-	n := min(most, bits.Len(uint(len(r.starts)/runsPerCell)))
-	r.base, r.shift = base, uint(span-n)
-	r.index = make([]uint32, 1<<n+1)
-	at := 0
-	for i := range r.index {
-		cell := base + K(i)<<r.shift
-		if i == len(r.index)-1 { // after the span, and maybe after the address space: use its last address
-			cell--
-		}
-		for at+1 < len(r.starts) && r.starts[at+1] <= cell {
-			at++
-		}
-		r.index[i] = uint32(at)
 	}
 	return r
 }
 
-// lookup returns the value at a, and the length of the widest prefix around a with this value. Every query runs this
-// loop, so it is one function for speed.
-func (r *runs[K]) lookup(a K) (value uint32, length int) {
-	starts := r.starts
-	lo, hi := uint32(0), uint32(len(starts)-1)
-	if i := uint64(a-r.base) >> (r.shift & 63); i < uint64(len(r.index)-1) {
-		lo, hi = r.index[i], r.index[i+1]
-	}
-	for lo < hi { // the run that contains a is in lo..hi
-		mid := (lo + hi + 1) >> 1
-		if starts[mid] <= a {
-			lo = mid
-		} else {
-			hi = mid - 1
-		}
-	}
-	// The addresses just before and just after the run have other values. So the prefix is one bit longer than the bits
-	// that a shares with the nearer of the two.
-	differ := ^K(0)
-	if lo > 0 {
-		differ = a ^ (starts[lo] - 1)
-	}
-	if int(lo)+1 < len(starts) {
-		differ = min(differ, a^starts[lo+1])
-	} else if lo == 0 {
-		return r.values[0], 0
-	}
-	return r.values[lo], keyBits[K]() - bits.Len64(uint64(differ)) + 1
-}
-
 // size returns the memory that r takes, in bytes.
 func (r *runs[K]) size() int {
-	return len(r.starts)*keyBits[K]()/8 + 4*len(r.values) + 4*len(r.index)
+	n := len(r.starts) * (keyBits[K]()/8 + 4)
+	for _, b := range r.blocks {
+		n += int(unsafe.Sizeof(b)) + cap(b.data)
+	}
+	return n
 }

@@ -58,10 +58,7 @@ func testRuns[K key](t *testing.T) {
 		under := someRuns[K](t, 3)
 		over := r.over(under)
 		to := []uint32{5, 6, 5}
-		mapped := r.mapped(to)
-		for _, p := range []*runs[K]{r, over, mapped} {
-			p.finish()
-		}
+		mapped := newIndex(r).mapped(to)
 		for _, a := range probes(r, under) {
 			want := r.at(a)
 			if want == 0 {
@@ -81,6 +78,9 @@ func testRuns[K key](t *testing.T) {
 // checkWidest checks that the prefix has only one value, and that the prefix that is one bit shorter has several.
 func checkWidest[K key](t *rapid.T, r *runs[K], a K) {
 	v, bits := r.lookup(a)
+	if fast, length := newIndex(r).lookup(a); fast != v || length != bits {
+		t.Fatalf("at %x: %d and %d bits, but the index has %d and %d bits", a, v, bits, fast, length)
+	}
 	if v != r.at(a) {
 		t.Fatalf("at %x: %d, want %d", a, v, r.at(a))
 	}
@@ -105,30 +105,42 @@ func checkWidest[K key](t *rapid.T, r *runs[K], a K) {
 func TestRuns4(t *testing.T) { testRuns[uint32](t) }
 func TestRuns6(t *testing.T) { testRuns[uint64](t) }
 
-func TestIndexOfManyRuns(t *testing.T) {
-	rng := rand.New(rand.NewPCG(1, 1))
-	r4, r6 := &runs[uint32]{}, &runs[uint64]{}
-	for i := range uint32(1 << 18) {
-		r4.put(i<<14|rng.Uint32N(1<<14), i)
-		r6.put(uint64(i)<<46|rng.Uint64N(1<<46), i)
-	}
-	r4.finish()
-	r6.finish()
-	if cells := len(r4.index) - 1; cells < len(r4.starts)/runsPerCell || cells > 1<<indexBits4 || r6.size() < len(r6.starts)*12 {
-		t.Fatalf("index of %d cells", len(r4.index))
-	}
-	for range 100_000 {
-		a4, a6 := rng.Uint32(), rng.Uint64()
-		i, _ := slices.BinarySearch(r4.starts, a4+1)
-		j, _ := slices.BinarySearch(r6.starts, a6+1)
-		if got, _ := r4.lookup(a4); a4 != ^uint32(0) && got != r4.values[max(i-1, 0)] {
-			t.Fatalf("at %x: %d, want %d", a4, got, i-1)
+// Packed runs, and their index, have the same values as a plain list. Some runs are too wide for five bytes, and some are replaced.
+func testManyRuns[K key](t *testing.T) {
+	const n = 1 << 16
+	rng, r := rand.New(rand.NewPCG(1, 1)), &runs[K]{}
+	var want []run[K]
+	for i := range uint32(n) {
+		next := run[K]{K(i) << (keyBits[K]() - 16), ^K(0), i + rng.Uint32N(2)<<31}
+		if i > 0 {
+			next.first |= K(rng.Uint64()) >> 16 &^ (1<<rng.IntN(keyBits[K]()-15) - 1)
+			for range rng.IntN(3) {
+				r.put(next.first, want[i-1].value+rng.Uint32N(2))
+			}
+			want[i-1].last = next.first - 1
 		}
-		if got, _ := r6.lookup(a6); got != r6.values[max(j-1, 0)] {
-			t.Fatalf("at %x: %d, want %d", a6, got, j-1)
+		r.put(next.first, next.value)
+		want = append(want, next)
+	}
+	if got := slices.Collect(r.all); !slices.Equal(got, want) || r.count() != n || len(r.blocks) < n/blockRuns-2 {
+		t.Fatalf("%d runs in %d blocks differ from the %d that were put", len(got), len(r.blocks), n)
+	}
+	fast := newIndex(r)
+	if cells := len(fast.cells) - 1; cells < n/runsPerCell {
+		t.Fatalf("index of %d cells", cells)
+	}
+	for _, run := range want {
+		for _, a := range []K{run.first, run.first + (run.last-run.first)/2, run.last} {
+			value, bits := r.lookup(a)
+			if same, length := fast.lookup(a); value != run.value || same != value || length != bits {
+				t.Fatalf("at %x: %d/%d, and %d/%d in the index; want %d", a, value, bits, same, length, run.value)
+			}
 		}
 	}
 }
+
+func TestManyRuns4(t *testing.T) { testManyRuns[uint32](t) }
+func TestManyRuns6(t *testing.T) { testManyRuns[uint64](t) }
 
 func TestLookupDoesNotAllocate(t *testing.T) {
 	table := syntheticTable(5000)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"net/netip"
+	"reflect"
 	"slices"
 
 	"github.com/gaissmai/bart"
@@ -22,6 +23,7 @@ type Rankings struct {
 	Settings  any
 	services  []ranked            // by Service.Index
 	places    *geo.Table          // Table without the lists of rules
+	maps      map[string]*geo.Map // the maps of the other services, for the next RankAfter
 	announced map[mapKey]*geo.Map // the maps of announced services, for the next WithAnnounced
 }
 
@@ -74,21 +76,26 @@ func (r *ranked) all() []int {
 }
 
 // Rank ranks the regions of every service. Services share a map if they have the same regions in the same order, and the same policy and rules.
-func Rank(set *zones.Set, table *geo.Table) *Rankings {
-	lists, places := listsOf(set), table
-	if len(lists.all) > 0 {
-		table = table.WithLists(lists.all)
+func Rank(set *zones.Set, table *geo.Table) *Rankings { return RankAfter(&Rankings{}, set, table) }
+
+// RankAfter is Rank. It reuses the maps of earlier rankings that have not changed, because each takes up to 0.3 s.
+func RankAfter(before *Rankings, set *zones.Set, table *geo.Table) *Rankings {
+	lists := listsOf(set)
+	s := &Rankings{Set: set, Table: table, places: table, services: make([]ranked, len(set.Services)), maps: map[string]*geo.Map{}}
+	var reusable map[string]*geo.Map
+	if before.places == table && reflect.DeepEqual(listsOf(before.Set).all, lists.all) {
+		s.Table, reusable = before.Table, before.maps
+	} else if len(lists.all) > 0 {
+		s.Table = table.WithLists(lists.all)
 	}
-	s := &Rankings{Set: set, Table: table, places: places, services: make([]ranked, len(set.Services))}
-	shared := map[string]*geo.Map{}
 	for i, svc := range set.Services {
 		r := newRanked(svc, set.Regions, lists)
 		if r.private = privateNetworksOf(svc); dependsOnPlace(svc) {
-			key := sameRanking(svc)
-			if shared[key] == nil {
-				shared[key] = table.Rank(r.preference)
+			key := fmt.Sprintf("%s %#v", sameRanking(svc), r.preference.Sites)
+			if r.network = cmp.Or(s.maps[key], reusable[key]); r.network == nil {
+				r.network = s.Table.Rank(r.preference)
 			}
-			r.network, r.rankings = shared[key], shared[key].Rankings
+			s.maps[key], r.rankings = r.network, r.network.Rankings
 		}
 		r.together = setsToSign(svc, r.rankings)
 		s.services[i] = r

@@ -265,8 +265,10 @@ func (s source) need(l *loaded, d *document) {
 }
 
 // rankings returns the rankings for a director's snapshots.
-func (l *loaded) rankings() *steer.Rankings {
-	s := steer.Rank(l.Set, l.table)
+func (l *loaded) rankings() *steer.Rankings { return l.rankingsAfter(&steer.Rankings{}) }
+
+func (l *loaded) rankingsAfter(before *steer.Rankings) *steer.Rankings {
+	s := steer.RankAfter(before, l.Set, l.table)
 	s.Settings = l.dns
 	return s
 }

@@ -167,7 +167,7 @@ func (l *loaded) newFolders(next *loaded) error {
 
 // use puts a configuration in use.
 func (d *director) use(ctx context.Context, next *loaded) error {
-	if err := d.serve(ctx, next, next.rankings()); err != nil {
+	if err := d.serve(ctx, next, next.rankingsAfter(d.base)); err != nil {
 		return err
 	}
 	d.dns.Reloaded(d.loaded.Set, next.Set)

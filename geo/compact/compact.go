@@ -161,12 +161,8 @@ type Packed struct {
 // PackedRuns are the runs of one address family.
 type PackedRuns struct {
 	n                    int
-	withGaps             int    // number of runs and gaps between them
 	gaps, counts, labels column // gaps is empty for IPv4
 }
-
-// WithGaps returns the number of runs and of gaps between them.
-func (p PackedRuns) WithGaps() int { return p.withGaps }
 
 // All returns the runs in ascending order.
 func (p PackedRuns) All() iter.Seq[Run] {
@@ -295,7 +291,7 @@ func (d *decoder) packed() *Packed {
 // runs reads the runs of an address family with so many units. Only with gaps may they leave out some.
 func (d *decoder) runs(p *Packed, units uint64, withGaps bool) PackedRuns {
 	n := int(d.number(maxRuns))
-	r := PackedRuns{n: n, withGaps: n}
+	r := PackedRuns{n: n}
 	if withGaps {
 		r.gaps = d.column(n)
 	}
@@ -304,9 +300,7 @@ func (d *decoder) runs(p *Packed, units uint64, withGaps bool) PackedRuns {
 	end := uint64(0)
 	for range n {
 		if withGaps {
-			gap := gaps.number(units - end)
-			r.withGaps += int(min(gap, 1))
-			end += gap
+			end += gaps.number(units - end)
 		}
 		count := counts.number(units - end)
 		if count == 0 {
