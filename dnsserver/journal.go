@@ -51,8 +51,8 @@ func (j *journal) since(from uint32, zone *zones.Zone) (parts [][]dns.RR) {
 // update returns the journals after a reload. unseen lists the zones that changed without a newer serial, so that their
 // secondaries will not notice it.
 func (js journals) update(before, after *zones.Set) (next journals, unseen []string) {
-	next = journals{}
-	was := map[string]*zones.Zone{}
+	next = make(journals, len(after.Zones))
+	was := make(map[string]*zones.Zone, len(before.Zones))
 	for _, z := range before.Zones {
 		was[z.Name] = z
 	}
@@ -69,6 +69,7 @@ func (js journals) update(before, after *zones.Set) (next journals, unseen []str
 			j = &journal{doubt: old.Serial()}
 		}
 		switch {
+		case z == old:
 		case z.Absent != "", z.Signer != nil && newer(z.Serial(), old.Serial()): // a director that is in another week can have other records under the same serial
 			j = j.without(old)
 		case newer(z.Serial(), old.Serial()):

@@ -209,11 +209,11 @@ func (c *counters) current() *counterTable { return cmp.Or(c.newest.Load(), &cou
 // next returns the table for another set.
 func (t *counterTable) next(set *zones.Set) *counterTable {
 	n := &counterTable{
-		set: weak.Make(set), zones: make([]*zoneCounts, len(set.Zones)),
+		set: weak.Make(set), zones: make([]*zoneCounts, set.Indexes()),
 		inZone: make(map[string]*zoneCounts, len(set.Zones)), answers: map[answerKey]*atomic.Uint64{}, failOpen: map[string]*atomic.Uint64{},
 	}
-	for i, z := range set.Zones {
-		n.zones[i] = counter(n.inZone, t.inZone, z.Name)
+	for _, z := range set.Zones {
+		n.zones[z.Index] = counter(n.inZone, t.inZone, z.Name)
 	}
 	for _, svc := range set.Services {
 		c := serviceCounts{failOpen: counter(n.failOpen, t.failOpen, svc.HealthName())}

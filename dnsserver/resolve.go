@@ -35,8 +35,10 @@ type result struct {
 // resolve finds the records of a reply for name. This is the name in the query v, or the current end of its aliases.
 func (r *result) resolve(b *BatchContext, name []byte, v *query, source netip.Addr) {
 	m := b.Snapshot.Set.Find(name)
-	if v.qtype == dns.TypeDS && m.Kind == zones.Exact && m.Zone.Above.Zone != nil && len(name) == len(m.Zone.Wire) {
-		m = m.Zone.Above // the parent zone has the DS (RFC 4035, section 3.1.4.1)
+	if v.qtype == dns.TypeDS && m.Kind == zones.Exact && len(name) == len(m.Zone.Wire) {
+		if above := b.Snapshot.Set.Above(m.Zone); above.Zone != nil {
+			m = above // the parent zone has the DS (RFC 4035, section 3.1.4.1)
+		}
 	}
 	var overlay *zones.Overlay
 	if b.challenges != nil {

@@ -200,7 +200,7 @@ func (s *Settings) With(zones []ZoneConfig, report Reporter) *Settings {
 }
 
 func (s *Settings) zones(zones []ZoneConfig, report Reporter) {
-	s.transfers, s.fed, s.challenges = map[string]*transferRule{}, map[string]*fedRule{}, map[string][]*key{}
+	s.transfers, s.fed, s.challenges = make(map[string]*transferRule, len(zones)), map[string]*fedRule{}, map[string][]*key{}
 	for _, z := range zones {
 		s.transfers[z.Name] = compileTransfer(z, s.keys, report)
 		if keys := namedKeys(z.Key+".challenges.keys", z.Challenges.Keys, s.keys, report); keys != nil {

@@ -83,7 +83,7 @@ func RankAfter(before *Rankings, set *zones.Set, table *geo.Table) *Rankings {
 	lists := listsOf(set)
 	s := &Rankings{Set: set, Table: table, places: table, services: make([]ranked, len(set.Services)), maps: map[string]*geo.Map{}}
 	var reusable map[string]*geo.Map
-	if before.places == table && reflect.DeepEqual(listsOf(before.Set).all, lists.all) {
+	if before.Set != nil && before.places == table && reflect.DeepEqual(listsOf(before.Set).all, lists.all) {
 		s.Table, reusable = before.Table, before.maps
 	} else if len(lists.all) > 0 {
 		s.Table = table.WithLists(lists.all)

@@ -132,7 +132,7 @@ func (l *loader) subtrees(zone int, d *draft, configs []AnnouncedConfig) {
 		default:
 			t.wire, t.Under, t.signed = wire, textName(wire), d.signs
 			t.Template.Name, t.Template.Zone = "announced:"+t.Under, d.zone // no configured service can have this name
-			l.set.Subtrees = append(l.set.Subtrees, t)
+			l.set.Subtrees, d.zone.subtrees = append(l.set.Subtrees, t), append(d.zone.subtrees, t)
 		}
 	}
 }

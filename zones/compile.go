@@ -23,11 +23,12 @@ type draft struct {
 	zone    *Zone
 	apex    string // in wire format, as every name here
 	names   map[string][]record
-	zones   map[string]*Zone // all zones of the set by apex, with this one
-	fed     bool             // it has primaries
-	signed  bool             // it came with signatures, and keeps them
-	signs   bool             // the director signs it, or would with the keys
-	hashed  []record         // its NSEC3 records and their signatures. Their names do not exist (RFC 5155, section 7.2.8)
+	broken  bool            // its file has errors, so it has no nodes
+	apexes  map[string]bool // of all zones of the set, with this one
+	fed     bool            // it has primaries
+	signed  bool            // it came with signatures, and keeps them
+	signs   bool            // the director signs it, or would with the keys
+	hashed  []record        // its NSEC3 records and their signatures. Their names do not exist (RFC 5155, section 7.2.8)
 	problem func(file string, line int, found, accepted string)
 }
 
@@ -77,28 +78,36 @@ func (d *draft) check() {
 	}
 }
 
+// fewRecords is the size of a set up to which it is faster to compare all pairs.
+const fewRecords = 16
+
 // tidy sorts a name's records by type and removes duplicates. It gives all records of a type their lowest TTL (RFC
 // 2181, section 5).
 func (d *draft) tidy(key string) {
 	recs := d.names[key]
 	slices.SortStableFunc(recs, byType)
-	kept := recs[:0]
+	kept, name := recs[:0], textName(key)
 	for set := range sets(recs) {
 		if len(set) > maxMembers {
 			d.problem(set[0].file, set[0].line, fmt.Sprintf("%d records of one name and type", len(set)), fmt.Sprintf("at most %d", maxMembers))
 			continue
 		}
 		ttl := set[0].rr.Header().Ttl
-		start, alike := len(kept), map[string][]dns.RR{} // by their text in lower case: names are equal in any case
+		start, alike := len(kept), map[string][]record{} // by their text in lower case: names are equal in any case
 		for _, r := range set {
 			ttl = min(ttl, r.rr.Header().Ttl)
-			text := strings.ToLower(strings.TrimPrefix(r.rr.String(), r.rr.Header().String()))
-			if !slices.ContainsFunc(alike[text], func(k dns.RR) bool { return dns.IsDuplicate(k, r.rr) }) {
-				alike[text] = append(alike[text], r.rr)
-				kept = append(kept, r)
+			others, text := kept[start:], ""
+			if len(set) > fewRecords {
+				text = strings.ToLower(strings.TrimPrefix(r.rr.String(), r.rr.Header().String()))
+				others = alike[text]
+			}
+			if slices.ContainsFunc(others, func(o record) bool { return dns.IsDuplicate(o.rr, r.rr) }) {
+				continue
+			}
+			if kept = append(kept, r); len(set) > fewRecords {
+				alike[text] = append(others, r)
 			}
 		}
-		name := textName(key)
 		for i := range kept[start:] {
 			if h := kept[start+i].rr.Header(); h.Rrtype == dns.TypeRRSIG { // each has the TTL of the records that it covers
 				ttl = h.Ttl
@@ -188,8 +197,8 @@ func (d *draft) find(key string, t uint16) []record {
 }
 
 // hider returns the highest name that hides key from this zone, "" if there is none. A name is hidden by a delegation
-// or by the apex of one of zones, at the name or above it, and by a DNAME above it.
-func (d *draft) hider(key string, zones map[string]*Zone) (hider string) {
+// or by one of apexes, at the name or above it, and by a DNAME above it.
+func (d *draft) hider(key string, apexes map[string]bool) (hider string) {
 	for at := key; ; at = parent(at) {
 		below := at != key && d.find(at, dns.TypeDNAME) != nil
 		if at == d.apex {
@@ -198,7 +207,7 @@ func (d *draft) hider(key string, zones map[string]*Zone) (hider string) {
 			}
 			return hider
 		}
-		if below || zones[at] != nil || d.find(at, dns.TypeNS) != nil {
+		if below || apexes[at] || d.find(at, dns.TypeNS) != nil {
 			hider = at
 		}
 	}
@@ -213,14 +222,14 @@ func (d *draft) build(s *Set) {
 			s.node(d.apex, d.zone)
 			return
 		}
-		switch above := d.hider(key, d.zones); {
+		switch above := d.hider(key, d.apexes); {
 		case !slices.ContainsFunc(recs, func(r record) bool { return r.rr.Header().Rrtype != dns.TypeRRSIG }): // a signature that was left behind makes no name
 		case above == "":
 			d.records(s.node(key, d.zone), key, recs)
-		case d.zones[above] != nil && above != d.apex:
+		case d.apexes[above] && above != d.apex:
 			s.node(parent(above), d.zone) // the names above the inner zone exist
 			if above == key {
-				d.zones[above].Above = d.at(key, recs)
+				s.above[key] = d.at(key, recs)
 			}
 		case above == key:
 			n := s.node(key, d.zone)
@@ -243,11 +252,13 @@ func (d *draft) at(key string, recs []record) Match {
 
 // records gives a node the records of its name.
 func (d *draft) records(n *Node, key string, recs []record) {
+	fresh := *d.packer(n.Name, "")
 	for set := range sets(recs) {
 		if isProof(set[0].rr.Header().Rrtype) {
 			continue // see addSignatures
 		}
-		rrset := d.pack(d.packer(n.Name, ""), set)
+		k := fresh
+		rrset := d.pack(&k, set)
 		if rrset == nil {
 			continue
 		}
@@ -312,7 +323,7 @@ func (d *draft) addresses(c *Cut, key string, k *Packer, signatures bool) {
 
 // packer returns a packer for owner and cut, as described at Pack.
 func (d *draft) packer(owner, cut string) *Packer {
-	k, err := newPacker(owner, cut, d.zone.Name)
+	k, err := newPackerIn(d.apex, owner, cut)
 	if err != nil {
 		panic("zones: names that were checked: " + err.Error())
 	}

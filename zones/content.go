@@ -9,6 +9,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 )
@@ -52,10 +53,7 @@ func stampOf(info fs.FileInfo) stamp {
 // ReadContent reads the zone file at path. origin is the zone's name, absolute and in lower case.
 func ReadContent(path, origin string) *Content {
 	c := &Content{}
-	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
-		c.missing = true
-	}
-	c.read(origin, func(r *zoneReader) { r.readFile(path, origin) })
+	c.read(origin, func(r *zoneReader) { c.missing = errors.Is(r.readFile(path, origin), fs.ErrNotExist) })
 	return c
 }
 
@@ -68,14 +66,19 @@ func ParseContent(text, origin string) *Content {
 	return c
 }
 
+// scratches have room for the longest record.
+var scratches = sync.Pool{New: func() any { return new([1 << 16]byte) }}
+
 func (c *Content) read(origin string, read func(*zoneReader)) {
-	r := &zoneReader{scratch: make([]byte, 1<<16)}
+	scratch := scratches.Get().(*[1 << 16]byte)
+	defer scratches.Put(scratch)
+	r := &zoneReader{scratch: scratch[:]}
 	r.problem = func(file string, line int, found, accepted string) {
 		c.problems = append(c.problems, flaw{file, line, found, accepted})
 	}
 	read(r)
 	c.verified = new(atomic.Bool)
-	c.records, c.files, c.stamps, c.damaged, c.private = slices.Clip(r.records), r.files, r.stamps, r.damaged, r.private
+	c.records, c.files, c.stamps, c.damaged, c.private = slices.Clone(r.records), r.files, r.stamps, r.damaged, r.private
 	if r.sum != nil {
 		c.sum = r.sum.Sum(nil)
 	}

@@ -53,6 +53,21 @@ func (n *Node) match(at int) Match {
 	return Match{Kind: Missing, Zone: n.Zone, Encloser: at}
 }
 
+// Above returns the result for the apex of a zone in its parent zone, normally a delegation. It has no Zone if the set has no parent zone.
+func (s *Set) Above(z *Zone) Match { return s.above[string(z.Wire)] }
+
+// findParents completes the results of Above. A parent zone has set them for the apexes at which it has records.
+func (s *Set) findParents() {
+	for _, z := range s.Zones {
+		if len(z.Wire) == 1 || s.Above(z).Zone != nil {
+			continue
+		}
+		if m := s.undelegated(string(z.Wire)); m.Zone != nil {
+			s.above[string(z.Wire)] = m
+		}
+	}
+}
+
 // undelegated returns what the parent zone answers for an apex where it has no records, as for any other missing name.
 func (s *Set) undelegated(apex string) Match {
 	m, label := s.Find([]byte(parent(apex))), len(apex)-len(parent(apex))

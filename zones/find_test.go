@@ -368,17 +368,17 @@ text   TXT "no delegation"
 		"not.example.":     "missing of example.",
 		"a.not.example.":   "missing of not.example.",
 	} {
-		m := s.Find(wire(zone)).Zone.Above
+		m := s.Above(s.Find(wire(zone)).Zone)
 		if m.Zone == nil {
 			t.Errorf("%s: nothing above, want %s", zone, want)
 		} else if got := m.brief(zone) + " of " + m.Zone.Name; got != want {
 			t.Errorf("%s: %s, want %s", zone, got, want)
 		}
 	}
-	if m := s.Find(wire("in.example.")).Zone.Above; m.Node.Cut.DS == nil {
+	if m := s.Above(s.Find(wire("in.example.")).Zone); m.Node.Cut.DS == nil {
 		t.Error("in.example.: no DS above")
 	}
-	if m := s.Find(wire("example.")).Zone.Above; m.Zone != nil {
+	if m := s.Above(s.Find(wire("example.")).Zone); m.Zone != nil {
 		t.Errorf("example.: %+v above", m)
 	}
 }

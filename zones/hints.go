@@ -72,12 +72,13 @@ func (l *loader) hint(d *draft, r record, n *Node) (svc *Service, with dns.RR) {
 		m = l.set.Find([]byte(wire))
 	}
 	at := m.Node
+	d.zone.borrows = d.zone.borrows || m.Zone != d.zone
 	none := m.Kind != Exact && m.Kind != Wildcard || at.Service == nil && at.RRset(dns.TypeA) == nil && at.RRset(dns.TypeAAAA) == nil || at.Service != nil && at.Service.CNAME
 	switch {
 	case !d.fed && (isMandatory(rr, dns.SVCB_IPV4HINT) || isMandatory(rr, dns.SVCB_IPV6HINT)): // the target may have no addresses
 		d.problem(r.file, r.line, "hints of "+target+" that are mandatory", "hints that may be left out, where they are asked for")
 		return nil, nil
-	case none && !d.fed && !(m.Zone != nil && l.drafts[m.Zone.Index].fed): // a fed zone may lack them: only its primaries can fix that
+	case none && !d.fed && !(m.Zone != nil && m.Zone.from.fed): // a fed zone may lack them: only its primaries can fix that
 		d.problem(r.file, r.line, "hints of "+target+", which has no addresses here", acceptedHints)
 		return nil, nil
 	case !none && at.Service != nil && !d.signs:

@@ -1,9 +1,13 @@
 package zones
 
 import (
+	"bytes"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
+	"sync"
 
 	"github.com/miekg/dns"
 )
@@ -59,27 +63,36 @@ func Pack(rrs []dns.RR, owner, cut, origin string) (Packed, error) {
 // pack packs records that will stand right behind the records of earlier calls.
 func (k *Packer) pack(rrs []dns.RR) (Packed, error) {
 	if k.before += len(k.out.Wire); k.before > MaxPointer {
-		k.names = nil // a message with pointers never gets as long as this run's offset
+		k.names = offsets{} // a message with pointers never gets as long as this run's offset
 	}
-	size := 0
-	for _, rr := range rrs {
-		size += dns.Len(rr)
-	}
-	k.out = Packed{Wire: make([]byte, 0, min(size, maxPacked))}
-	var m dns.Msg // packing does not change the record, which other sets may share
-	var room [512]byte
-	for i, rr := range rrs {
-		m.Answer = rrs[i : i+1]
-		raw, err := m.PackBuffer(room[:])
+	room := packRooms.Get().(*packRoom)
+	defer packRooms.Put(room)
+	k.out = Packed{Wire: room.all[:0]}
+	defer func() { room.message.Answer = nil }()
+	var err error
+	for i := 0; i < len(rrs) && err == nil; i++ {
+		room.message.Answer = rrs[i : i+1] // packing a message does not change the record, which other sets may share
+		var raw []byte
+		if raw, err = room.message.PackBuffer(room.one[:]); err == nil {
+			err = k.record(raw[messageHead:])
+		}
 		if err != nil {
-			return Packed{}, fmt.Errorf("packing %s: %w", rr.Header().Name, err)
+			err = fmt.Errorf("packing %s: %w", rrs[i].Header().Name, err)
 		}
-		if err := k.record(raw[messageHead:]); err != nil {
-			return Packed{}, fmt.Errorf("packing %s: %w", rr.Header().Name, err)
-		}
+	}
+	if k.out.Wire = slices.Clone(k.out.Wire); err != nil {
+		return Packed{}, err
 	}
 	return k.out, nil
 }
+
+// A packRoom is memory that pack needs for a moment. Most records and sets fit into it.
+type packRoom struct {
+	message  dns.Msg
+	one, all [1024]byte
+}
+
+var packRooms = sync.Pool{New: func() any { return new(packRoom) }}
 
 // Append appends the records to b and returns the longer slice. The message starts at offset start of b, and has at
 // most MaxPointer octets. The zone's name starts at offset origin of the message. Append does not allocate if b has
@@ -123,12 +136,11 @@ func (k *Packer) RRset(rrs []dns.RR) (*RRset, error) {
 // A Packer compresses records against the known part of a question, and against each other.
 type Packer struct {
 	out    Packed
-	before int            // octets of the runs before out
-	names  map[string]int // offsets of the names written so far, from the start of the first run; keys keep their case
-	owner  string         // the query name in wire format; "" if not known
-	known  string         // the longest known suffix of the query name
-	starts [256]bool      // offsets of the labels in known
-	origin int            // offset of the zone's name in known
+	before int     // octets of the runs before out
+	names  offsets // of the names written so far, from the start of the first run; they keep their case
+	owner  string  // the query name in wire format; "" if not known
+	known  string  // the longest known suffix of the query name
+	origin int     // offset of the zone's name in known
 }
 
 // NewPacker returns a packer for all records of one reply, from any zone. question is the name in the question, "" if the
@@ -136,20 +148,20 @@ type Packer struct {
 func NewPacker(question string) (*Packer, error) { return newPacker(question, "", ".") }
 
 func newPacker(owner, cut, origin string) (*Packer, error) {
-	k := &Packer{}
-	suffix := origin
-	if cut != "" {
-		suffix = cut
-	}
-	if owner != "" {
-		suffix = owner
-	}
 	zone, err := wireName(origin)
 	if err != nil {
 		return nil, err
 	}
-	if k.known, err = wireName(suffix); err != nil {
-		return nil, err
+	return newPackerIn(zone, owner, cut)
+}
+
+// newPackerIn is newPacker for a zone's name in wire format.
+func newPackerIn(zone, owner, cut string) (k *Packer, err error) {
+	k = &Packer{known: zone}
+	if suffix := cmp.Or(owner, cut); suffix != "" {
+		if k.known, err = wireName(suffix); err != nil {
+			return nil, err
+		}
 	}
 	if owner != "" {
 		k.owner = k.known
@@ -157,12 +169,8 @@ func newPacker(owner, cut, origin string) (*Packer, error) {
 	if owner != "" && isWildcard(k.known) {
 		k.known = parent(k.known)
 	}
-	k.origin = len(k.known) - len(zone)
-	for i := 0; k.known[i] != 0; i += 1 + int(k.known[i]) {
-		k.starts[i] = true
-	}
-	if !isWithin(k.known, zone) {
-		return nil, fmt.Errorf("%s is not within %s", suffix, origin)
+	if k.origin = len(k.known) - len(zone); !isWithin(k.known, zone) {
+		return nil, fmt.Errorf("%s is not within %s", cmp.Or(owner, cut), textName(zone))
 	}
 	return k, nil
 }
@@ -222,7 +230,7 @@ func (k *Packer) name(name []byte) {
 			k.pointer(name[:i], len(k.known)-len(name[i:])-k.origin, false)
 			return
 		}
-		if at, ok := k.names[string(name[i:])]; ok {
+		if at, ok := k.names.find(name[i:]); ok {
 			k.pointer(name[:i], at-k.before, true)
 			return
 		}
@@ -234,13 +242,41 @@ func (k *Packer) name(name []byte) {
 
 // remember stores the offset of a name, if a pointer can still reach it behind the longest question.
 func (k *Packer) remember(name []byte, at int) {
-	if at > MaxPointer-maxHead {
+	if at <= MaxPointer-maxHead {
+		k.names.add(name, at)
+	}
+}
+
+// offsets has the offsets of names. Most packers see only a few names, and a map for them would take longer than all the rest.
+type offsets struct {
+	few  []byte // each name, followed by its offset in two octets
+	more map[string]int
+}
+
+const fewOffsets = 128 // octets
+
+func (o *offsets) add(name []byte, at int) {
+	if o.few == nil {
+		o.few = make([]byte, 0, fewOffsets)
+	}
+	if len(o.few)+len(name)+2 <= fewOffsets {
+		o.few = binary.BigEndian.AppendUint16(append(o.few, name...), uint16(at))
 		return
 	}
-	if k.names == nil {
-		k.names = map[string]int{}
+	if o.more == nil {
+		o.more = map[string]int{}
 	}
-	k.names[string(name)] = at
+	o.more[string(name)] = at
+}
+
+func (o *offsets) find(name []byte) (at int, ok bool) {
+	for rest := o.few; len(rest) > 0; rest = rest[nameLen(rest)+2:] {
+		if bytes.HasPrefix(rest, name) {
+			return int(binary.BigEndian.Uint16(rest[len(name):])), true
+		}
+	}
+	at, ok = o.more[string(name)]
+	return at, ok
 }
 
 // pointer adds labels and a pointer. It does not check the length of the run: record does that when the record is
@@ -255,6 +291,9 @@ func (k *Packer) pointer(labels []byte, delta int, own bool) {
 
 // stands tells if name is a suffix of the known part of the query name.
 func (k *Packer) stands(name []byte) bool {
-	at := len(k.known) - len(name)
-	return at >= 0 && k.starts[at] && equalNames(name, k.known[at:])
+	suffix := k.known
+	for len(suffix) > len(name) {
+		suffix = parent(suffix)
+	}
+	return equalNames(name, suffix)
 }

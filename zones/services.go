@@ -117,11 +117,11 @@ func (l *loader) services(zone int, d *draft, configs []ServiceConfig) {
 				l.report(fmt.Sprintf("%s.regions[%d].cname", key, j), c.Regions[j].CNAME, "a name other than the service's own")
 			}
 		}
-		if l.broken[zone] {
+		if d.broken {
 			continue // without nodes, nothing can collide
 		}
 		if d.zone.Absent != "" {
-			l.set.Services = append(l.set.Services, s) // it has an index, but is answered only when its zone has records
+			l.addService(s) // it has an index, but is answered only when its zone has records
 			continue
 		}
 		if taken, t := l.set.collision(wire, s.Zone, s.CNAME); taken != "" {
@@ -131,9 +131,13 @@ func (l *loader) services(zone int, d *draft, configs []ServiceConfig) {
 			l.report(key+".name", c.Name, taken)
 			continue
 		}
-		l.set.Services = append(l.set.Services, s)
+		l.addService(s)
 		l.set.node(wire, d.zone).Service = s
 	}
+}
+
+func (l *loader) addService(s *Service) {
+	l.set.Services, s.Zone.services = append(l.set.Services, s), append(s.Zone.services, s)
 }
 
 // serviceName returns the absolute name of a service in wire format.

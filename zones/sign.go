@@ -73,7 +73,7 @@ func inOrder(a, b place) int { return cmp.Compare(a.order, b.order) }
 
 // sign adds an NSEC chain and signatures to the draft, and to the records for transfers. The chain has the steered names, too. Health changes no name and no type, so it never
 // changes the chain.
-func (d *draft) sign(s *Set) {
+func (d *draft) sign() {
 	z, c := d.zone, &chain{apex: len(d.apex)}
 	types, steered := map[string][]uint16{}, [][]dns.RR{}
 	for key := range d.names {
@@ -81,10 +81,7 @@ func (d *draft) sign(s *Set) {
 			types[key] = at
 		}
 	}
-	for _, svc := range s.Services {
-		if svc.Zone != z {
-			continue
-		}
+	for _, svc := range z.services {
 		key, _ := wireName(svc.Name) // it was checked
 		types[key] = append(types[key], svc.Members[0].types()...)
 		rrs := svc.Unsteered()

@@ -23,8 +23,8 @@ func (d *draft) addSignatures(s *Set) {
 	}
 	for key := range d.names {
 		n := s.names[key]
-		if inner := d.zones[key]; inner != nil && inner != d.zone {
-			n = inner.Above.Node
+		if d.apexes[key] && key != d.apex {
+			n = s.above[key].Node
 		}
 		switch {
 		case n == nil || n.Zone != d.zone || n.Name != textName(key):

@@ -9,7 +9,11 @@ import (
 
 // records returns all records of a zone for transfers.
 func (l *loader) records(d *draft) []dns.RR {
-	var all []dns.RR
+	size := len(d.hashed)
+	for _, recs := range d.names {
+		size += len(recs)
+	}
+	all := make([]dns.RR, 0, size)
 	for _, r := range d.find(d.apex, dns.TypeSOA) {
 		all = append(all, r.rr)
 	}
@@ -28,10 +32,8 @@ func (l *loader) records(d *draft) []dns.RR {
 	}
 	all = append(all, rrsOf(d.hashed)...)
 	static := len(all)
-	for _, svc := range l.set.Services {
-		if svc.Zone == d.zone {
-			all = append(all, svc.Unsteered()...)
-		}
+	for _, svc := range d.zone.services {
+		all = append(all, svc.Unsteered()...)
 	}
 	d.zone.Steered = len(all) - static
 	return all

@@ -28,7 +28,7 @@ func (s *Set) With(gates []*Gate) (with *Set, problems []string) {
 	if len(names) == 0 {
 		return s, nil
 	}
-	with = &Set{Zones: s.Zones, Services: slices.Clone(s.Services), Regions: s.Regions, Subtrees: s.Subtrees, names: maps.Clone(s.names), labels: s.labels}
+	with = &Set{Zones: s.Zones, Services: slices.Clone(s.Services), Regions: s.Regions, Subtrees: s.Subtrees, names: maps.Clone(s.names), above: s.above, labels: s.labels}
 	type key struct {
 		subtree *Subtree
 		parts   string

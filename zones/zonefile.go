@@ -41,7 +41,7 @@ type record struct {
 // not only the first one. It also keeps the library from opening files: $GENERATE could generate an $INCLUDE of any
 // file on the machine.
 type zoneReader struct {
-	folder    *os.Root                          // the zone file's folder; $INCLUDE cannot leave it
+	folder    string                            // of the zone file; $INCLUDE cannot leave it
 	stored    func(path string) (string, error) // replaces folder: see ReadStored
 	problem   func(file string, line int, found, accepted string)
 	files     []string        // all files that should be read
@@ -58,24 +58,28 @@ type zoneReader struct {
 
 var errTooMuch = errors.New("a bound of zone files was met") // reported where it is met
 
-// readFile reads the zone file at path for the zone origin.
-func (r *zoneReader) readFile(path, origin string) {
-	r.files = append(r.files, path)
-	folder, err := os.OpenRoot(filepath.Dir(path))
-	if err != nil {
-		r.problem("", 0, reason(err), "a zone file that can be read")
-		return
-	}
-	defer folder.Close()
-	r.folder = folder
+// readFile reads the zone file at path for the zone origin. If the file cannot be read, it reports the error and also returns it.
+func (r *zoneReader) readFile(path, origin string) error {
+	r.files, r.folder = append(r.files, path), filepath.Dir(path)
 	// The zone file itself may be a link to any place, because the operator configured it.
 	text, err := r.read(file.Anywhere, path)
 	if err != nil {
 		r.problem("", 0, reason(err), "a zone file that can be read")
-		return
+		return err
 	}
 	r.damaged = isDamaged(text)
 	_ = r.file(text, scope{path: filepath.Base(path), origin: origin, quiet: file.IsLink(path) && r.hides(filepath.Base(path))}) // errTooMuch has been reported
+	return nil
+}
+
+// readIncluded returns the text of a file inside the folder.
+func (r *zoneReader) readIncluded(path string) (string, error) {
+	folder, err := os.OpenRoot(r.folder)
+	if err != nil {
+		return "", err
+	}
+	defer folder.Close()
+	return r.read(folder, path)
 }
 
 // read returns the text of a file.
@@ -90,7 +94,7 @@ func (r *zoneReader) read(in file.Folder, path string) (string, error) {
 	if r.sum == nil {
 		r.sum = sha256.New()
 	}
-	n, err := io.Copy(io.MultiWriter(&b, r.sum), io.LimitReader(f, int64(maxZoneBytes-r.bytes)+1))
+	n, err := io.CopyBuffer(io.MultiWriter(&b, r.sum), io.LimitReader(f, int64(maxZoneBytes-r.bytes)+1), r.scratch)
 	if err != nil {
 		return "", err
 	}
@@ -104,7 +108,7 @@ func (r *zoneReader) read(in file.Folder, path string) (string, error) {
 // hides says whether errors must not quote a file, since the author of a zone file may not be allowed to read it. The path is relative to the
 // folder.
 func (r *zoneReader) hides(path string) bool {
-	if file.IsPublic(filepath.Join(r.folder.Name(), path)) {
+	if file.IsPublic(filepath.Join(r.folder, path)) {
 		return false
 	}
 	if r.private == nil {
@@ -232,7 +236,7 @@ func (r *zoneReader) include(args string, s scope, line int) error {
 	if len(fields) != 1 && len(fields) != 2 {
 		return errors.New("$INCLUDE takes a file and at most an origin")
 	}
-	if r.folder == nil && r.stored == nil {
+	if r.folder == "" && r.stored == nil {
 		return errors.New("$INCLUDE in what is no file")
 	}
 	if s.depth++; s.depth > maxIncludeDepth {
@@ -249,7 +253,7 @@ func (r *zoneReader) include(args string, s scope, line int) error {
 	}
 	path := filepath.Join(filepath.Dir(s.path), name)
 	if filepath.IsAbs(name) {
-		folder, err := filepath.Abs(r.folder.Name())
+		folder, err := filepath.Abs(r.folder)
 		if err != nil {
 			return err
 		}
@@ -257,8 +261,8 @@ func (r *zoneReader) include(args string, s scope, line int) error {
 			return err
 		}
 	}
-	r.files = append(r.files, filepath.Join(r.folder.Name(), path))
-	text, err := r.read(r.folder, path)
+	r.files = append(r.files, filepath.Join(r.folder, path))
+	text, err := r.readIncluded(path)
 	if err != nil {
 		if s.quiet {
 			fields[0] = "of a file" + notShown
@@ -297,6 +301,9 @@ func (r *zoneReader) parse(text string, s *scope, line int) (err error) {
 		}
 		r.records = append(r.records, record{rr, s.path, line})
 		h := rr.Header()
+		if h.Name == s.owner {
+			h.Name = s.owner // one text for all records of a name
+		}
 		s.owner = h.Name
 		if !s.set {
 			s.ttl, s.hasTTL = h.Ttl, true

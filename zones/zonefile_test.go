@@ -187,7 +187,7 @@ func FuzzZoneFile(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		problems := 0
 		problem := func(string, int, string, string) { problems++ }
-		r := &zoneReader{folder: folder, problem: problem, scratch: make([]byte, 1<<16)}
+		r := &zoneReader{folder: folder.Name(), problem: problem, scratch: make([]byte, 1<<16)}
 		_ = r.file(text, scope{path: "zone", origin: "example."})
 		if problems > 0 {
 			return
@@ -198,7 +198,7 @@ func FuzzZoneFile(f *testing.F) {
 		apex := string(wire("example."))
 		z := &Zone{Name: "example.", Wire: []byte(apex)}
 		z.empty = &Node{Zone: z}
-		d := &draft{zone: z, apex: apex, names: map[string][]record{}, zones: map[string]*Zone{apex: z}, problem: problem}
+		d := &draft{zone: z, apex: apex, names: map[string][]record{}, apexes: map[string]bool{apex: true}, problem: problem}
 		d.add(r.records)
 		d.check()
 		if problems > 0 {

@@ -22,6 +22,8 @@ type Set struct {
 	Regions  []Region         // in the configuration's order
 	Subtrees []*Subtree       // where agents may announce names: see With
 	names    map[string]*Node // by name in wire format, lower case
+	above    map[string]Match // see Above
+	steering steering
 	chains   map[*Zone]*chain // of signed zones with announced names
 	labels   int              // the most labels of any name in names; deeper names are cut to it
 }
@@ -40,7 +42,7 @@ type Region struct {
 
 // A Zone is one zone, authoritative here.
 type Zone struct {
-	Index    int
+	Index    int      // no other zone of the set has it. It is not the position: a zone keeps it when other zones come and go
 	Name     string   // absolute, lower case: "geo.example.com."
 	Wire     []byte   // the same in wire format, with the root's zero
 	Catalog  bool     // a list of zones (RFC 9432), for other servers only
@@ -49,13 +51,18 @@ type Zone struct {
 	Records  []dns.RR // everything that a transfer carries, the SOA first; for services the records of Unsteered
 	Steered  int      // how many records at the end of Records are for services, or are signatures and proofs that the director made
 	Negative *RRset   // the SOA with the negative TTL (RFC 2308, section 5)
-	Above    Match    // the result of this apex in the parent zone, normally a delegation; no Zone if the set has no parent zone
 	expiry   expiry   // of a fed zone; see Left
 	empty    *Node    // stands for all names without records that have no "*" below them: a record can add a hundred of them
 
 	Signer  *dnssec.Signer // nil unless the director has keys for the zone
 	Expires time.Time      // when the first signature ends; zero if the zone has none
 	chain   *chain         // nil if the zone has no signatures
+
+	// For Reload.
+	from     origin
+	borrows  bool // it has hints from other zones
+	services []*Service
+	subtrees []*Subtree
 }
 
 // Policy is how a service chooses its regions. steer/policy.go says what each one does.

@@ -240,7 +240,7 @@ func (c *Config) validateCatalogs(report zones.Reporter) {
 
 // dnsZones returns the zones' settings that concern other servers.
 func (l *loaded) dnsZones() []dnsserver.ZoneConfig {
-	var all []dnsserver.ZoneConfig
+	all := make([]dnsserver.ZoneConfig, 0, len(l.Zones))
 	for i, z := range l.Zones {
 		all = append(all, dnsserver.ZoneConfig{
 			Key: keyOf("zones", i), Name: dns.CanonicalName(z.Name), File: file.Absolute(l.dir, z.File), Transfer: z.Transfer, Primaries: z.Primaries, Challenges: z.Challenges,

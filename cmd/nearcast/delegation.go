@@ -140,7 +140,7 @@ func (l *loaded) delegatedZones(w io.Writer) (all []delegation.Zone, err error) 
 		if z.Catalog || z.Name == "." {
 			continue
 		}
-		zone := delegation.Zone{Name: z.Name, Records: z.Records, Signs: l.zoneConfigs[z.Index].DNSSEC.Keys != ""}
+		zone := delegation.Zone{Name: z.Name, Records: z.Records, Signs: l.zoneConfigs[l.position(z.Name)].DNSSEC.Keys != ""}
 		for _, p := range l.Zones[l.positions[z.Name]].Primaries {
 			primary, err := parseServer(p.Address)
 			if err != nil {

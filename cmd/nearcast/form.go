@@ -36,7 +36,7 @@ func (d *document) match(n *yaml.Node, t reflect.Type, path string) {
 			d.wrong(n, path, err.Error())
 		}
 	case t.Kind() == reflect.Struct && n.Kind == yaml.MappingNode:
-		d.matchKeys(n, fieldsOf(t), path)
+		d.matchKeys(n, d.fieldsOf(t), path)
 	case t.Kind() == reflect.Struct:
 		d.unread = d.unread || n == d.root
 		d.wrong(n, path, "a mapping of "+strings.Join(slices.Sorted(maps.Keys(fieldsOf(t))), ", "))
@@ -88,6 +88,16 @@ func (d *document) wrong(n *yaml.Node, path, accepted string) {
 		value = map[yaml.Kind]string{yaml.MappingNode: "a mapping", yaml.SequenceNode: "a list"}[n.Kind]
 	}
 	d.problems = append(d.problems, problem{d.file, n.Line, path, value, accepted, true})
+}
+
+func (d *document) fieldsOf(t reflect.Type) map[string]reflect.Type {
+	if d.fields == nil {
+		d.fields = map[reflect.Type]map[string]reflect.Type{}
+	}
+	if d.fields[t] == nil {
+		d.fields[t] = fieldsOf(t)
+	}
+	return d.fields[t]
 }
 
 // fieldsOf returns the keys of a struct with their types.

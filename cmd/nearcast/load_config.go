@@ -33,6 +33,8 @@ type source struct {
 	over  overrides // flags that take precedence over the file
 	agent string    // the region of an agent, "" for a director, which also needs geography
 
+	parsed *lastParse // nil before start
+
 	// An agent gets the names that it announces from one of these.
 	externalDNS string // the address for the webhook
 	namesFile   string

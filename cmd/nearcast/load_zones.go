@@ -9,23 +9,26 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/nearcast/nearcast/internal/file"
+	"github.com/nearcast/nearcast/internal/parallel"
 	"github.com/nearcast/nearcast/zones"
 )
 
 // assemble makes the set from the zones in the file and the members of catalogs. content provides the zones' contents.
 // prev is the configuration in use, nil at the start.
 func (l *loaded) assemble(content func(z zones.ZoneConfig, path string) *zones.Content, prev *loaded, report zones.Reporter) {
-	l.Zones, l.zoneConfigs = slices.Clone(l.Zones[:l.own]), slices.Clone(l.zoneConfigs[:l.own])
+	l.Zones, l.zoneConfigs = slices.Clip(l.Zones[:l.own]), slices.Clone(l.zoneConfigs[:l.own]) // another configuration can have the same ones
 	fill := func(all []zones.ZoneConfig) {
-		for i, z := range all {
-			if z.File != "" {
+		parallel.Each(len(all), func(i int) {
+			if z := all[i]; z.File != "" {
 				all[i].Content = content(z, file.Absolute(l.dir, z.File))
 			}
-		}
+		})
 	}
 	fill(l.zoneConfigs)
 	inUse := map[string]bool{}
+	var before *zones.Set
 	if prev != nil {
+		before = prev.Set
 		for _, file := range prev.copies() {
 			inUse[file] = true
 		}
@@ -38,20 +41,21 @@ func (l *loaded) assemble(content func(z zones.ZoneConfig, path string) *zones.C
 	if l.serves {
 		l.setTime(time.Now())
 	}
-	l.positions = map[string]int{}
+	l.positions = make(map[string]int, len(l.zoneConfigs))
 	for i, z := range l.zoneConfigs {
 		l.positions[dns.CanonicalName(z.Name)] = i
 	}
-	l.Set = zones.Load(l.dir, l.regionConfigs, l.zoneConfigs, report)
+	l.Set = zones.Reload(before, l.dir, l.regionConfigs, l.zoneConfigs, report)
 }
 
 // contents returns the contents in use.
 func (l *loaded) contents() map[contentKey]*zones.Content {
-	all := map[contentKey]*zones.Content{}
-	if l != nil {
-		for _, z := range l.zoneConfigs {
-			all[contentKey{z.Name, file.Absolute(l.dir, z.File)}] = z.Content
-		}
+	if l == nil {
+		return nil
+	}
+	all := make(map[contentKey]*zones.Content, len(l.zoneConfigs))
+	for _, z := range l.zoneConfigs {
+		all[contentKey{z.Name, file.Absolute(l.dir, z.File)}] = z.Content
 	}
 	return all
 }
@@ -78,7 +82,7 @@ func (l *loaded) reread() func(z zones.ZoneConfig, path string) *zones.Content {
 
 // zones validates the checks and returns the zones in the form that package zones needs.
 func (l *loaded) zones(c *Config, d *document) []zones.ZoneConfig {
-	var all []zones.ZoneConfig
+	all := make([]zones.ZoneConfig, 0, len(c.Zones))
 	for i, z := range c.Zones {
 		for j, svc := range z.Services {
 			checks := svc.validChecks(fmt.Sprintf("zones[%d].services[%d]", i, j), d.report)

@@ -2,9 +2,11 @@ package main
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"strings"
 
 	"github.com/go-viper/mapstructure/v2"
@@ -12,6 +14,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/nearcast/nearcast/internal/file"
+	"github.com/nearcast/nearcast/internal/parallel"
 	"github.com/nearcast/nearcast/internal/store"
 	"github.com/nearcast/nearcast/internal/valid"
 )
@@ -46,7 +49,7 @@ func parseText(path string, data []byte) (*document, *Config, error) {
 	if len(data) > maxConfig {
 		return nil, nil, fmt.Errorf("%s: more than %d bytes", path, maxConfig)
 	}
-	d := &document{file: path}
+	d := &document{file: path, text: data}
 	var doc yaml.Node
 	if err := yaml.Unmarshal(data, &doc); err != nil {
 		if strings.Contains(err.Error(), "cannot start any token") && bytes.ContainsRune(data, '\t') {
@@ -64,26 +67,78 @@ func parseText(path string, data []byte) (*document, *Config, error) {
 	if err := valid.KeysOf(&doc); err != nil { // in a part that match does not know
 		return nil, nil, fmt.Errorf("%s: %w", path, err)
 	}
-	c, err := decodeConfig(data, d)
+	c, err := decodeConfig(&doc, d)
 	return d, c, err
 }
 
+// lastParse has the last text that had the right form. With 100,000 zones, parsing takes seconds, and most reloads are for other files.
+type lastParse struct {
+	text   []byte
+	config *Config
+}
+
+// parse is parseText. p can be nil.
+func (p *lastParse) parse(path string, data []byte) (*document, *Config, error) {
+	if p == nil {
+		return parseText(path, data)
+	}
+	if p.config == nil || !bytes.Equal(data, p.text) {
+		d, c, err := parseText(path, data)
+		if err != nil || d.err() != nil {
+			return d, c, err
+		}
+		p.text, p.config = data, c
+	}
+	c := *p.config
+	c.Regions = slices.Clone(c.Regions) // load fills in their defaults. It changes no other list
+	return &document{file: path, text: p.text}, &c, nil
+}
+
 // decodeConfig decodes values into a Config.
-func decodeConfig(data []byte, d *document) (*Config, error) {
+func decodeConfig(doc *yaml.Node, d *document) (*Config, error) {
 	v := viper.NewWithOptions(viper.KeyDelimiter("::")) // "." is part of domain names
-	v.SetConfigType("yaml")
-	if err := v.ReadConfig(bytes.NewReader(data)); err != nil {
+	values := map[string]any{}
+	err := doc.Decode(&values)
+	if err == nil {
+		err = v.MergeConfigMap(values)
+	}
+	if err != nil {
 		return nil, fmt.Errorf("%s: %w", d.file, err)
 	}
 	var c Config
-	err := v.UnmarshalExact(&c, func(o *mapstructure.DecoderConfig) {
-		o.WeaklyTypedInput = false
-		o.DecodeHook = mapstructure.ComposeDecodeHookFunc(oneOrMore, mapstructure.StringToTimeDurationHookFunc(), mapstructure.TextUnmarshallerHookFunc())
-	})
+	err = v.UnmarshalExact(&c, decodeStrictly)
 	if err != nil && len(d.problems) == 0 { // match has already reported such errors in more detail
 		return nil, fmt.Errorf("%s: %w", d.file, err)
 	}
 	return &c, nil
+}
+
+func decodeStrictly(o *mapstructure.DecoderConfig) {
+	o.WeaklyTypedInput, o.ErrorUnused = false, true
+	o.DecodeHook = mapstructure.ComposeDecodeHookFunc(oneOrMore, decodeZones, mapstructure.StringToTimeDurationHookFunc(), mapstructure.TextUnmarshallerHookFunc())
+}
+
+// decodeZones decodes the list of zones on all cores.
+func decodeZones(_, to reflect.Type, v any) (any, error) {
+	list, ok := v.([]any)
+	if !ok || to != reflect.TypeFor[[]Zone]() {
+		return v, nil
+	}
+	all, errs := make([]Zone, len(list)), make([]error, len(list))
+	var strict mapstructure.DecoderConfig
+	decodeStrictly(&strict)
+	parallel.Each(len(list), func(i int) {
+		o := strict
+		o.Result = &all[i]
+		d, err := mapstructure.NewDecoder(&o)
+		if errs[i] = err; err == nil {
+			errs[i] = d.Decode(list[i])
+		}
+	})
+	if errors.Join(errs...) != nil {
+		return v, nil // the caller decodes it again, and knows the path for the errors
+	}
+	return all, nil
 }
 
 // oneOrMore accepts a single text for a list of texts. An empty text is an empty list.

@@ -70,7 +70,9 @@ func (p problems) Error() string {
 // A document is a configuration file with the positions of its keys.
 type document struct {
 	file     string
-	root     *yaml.Node // nil for an empty file
+	text     []byte
+	root     *yaml.Node                               // nil for an empty file, and until top needs it
+	fields   map[reflect.Type]map[string]reflect.Type // results of fieldsOf
 	problems problems
 	warnings []string // for settings that work, but probably not as the operator expects
 	unread   bool     // the file's structure is so wrong that other errors cannot be found
@@ -94,8 +96,17 @@ func (d *document) reported(key string) bool {
 	return slices.ContainsFunc(d.problems, func(p problem) bool { return p.key == key })
 }
 
+// top returns the root. A document without problems and warnings never needs it.
+func (d *document) top() *yaml.Node {
+	var doc yaml.Node
+	if d.root == nil && yaml.Unmarshal(d.text, &doc) == nil && len(doc.Content) > 0 {
+		d.root = doc.Content[0]
+	}
+	return d.root
+}
+
 func (d *document) has(key string) bool {
-	n := d.root
+	n := d.top()
 	for _, part := range splitKey(key) {
 		if n, _ = child(n, part, 0); n == nil {
 			return false
@@ -114,7 +125,7 @@ func (d *document) err() error {
 
 // line returns the line of the key, or of the nearest existing part of its path.
 func (d *document) line(key string) int {
-	n, line := d.root, 0
+	n, line := d.top(), 0
 	if n != nil {
 		line = n.Line
 	}

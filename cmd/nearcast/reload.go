@@ -201,8 +201,8 @@ func (d *director) afterChange(prev *loaded) {
 		d.log.Warn("members of catalogs are not served", "zones", len(left), "first", left[:min(len(left), maxTold)])
 	}
 	var absent []string
-	for _, z := range d.loaded.Set.Zones {
-		if z.Absent != "" && z.Absent != was[z.Name] && !d.loaded.zoneConfigs[z.Index].Content.IsMissing() {
+	for i, z := range d.loaded.Set.Zones {
+		if z.Absent != "" && z.Absent != was[z.Name] && !d.loaded.zoneConfigs[i].Content.IsMissing() {
 			absent = append(absent, z.Name+": "+z.Absent)
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"github.com/miekg/dns"
 	"golang.org/x/sys/unix"
@@ -24,6 +25,7 @@ import (
 // problems as a later reload. The check command uses a dry start: it gives the same result, but makes no folder and
 // gives up the right to write.
 func (s *source) start(dry bool, log *slog.Logger) (*loaded, rights, error) {
+	s.parsed = &lastParse{}
 	if store.IsAddress(s.path) {
 		return s.startFromStore(dry, log)
 	}
@@ -91,8 +93,8 @@ func (s source) confine(c *Config, dir string, dry bool, log *slog.Logger) (righ
 // them: load reports these, and the user must not get them.
 func (s source) writable(c *Config, dir string) (folders []string) {
 	if s.agent == "" {
-		others := withTargets(append(c.ownFiles(dir), s.ownFile()...))
-		folders = slices.DeleteFunc(c.copyFolders(dir), func(folder string) bool { return fileIn(folder, others) != "" })
+		others := sync.OnceValue(func() []string { return withTargets(append(c.ownFiles(dir), s.ownFile()...)) })
+		folders = slices.DeleteFunc(c.copyFolders(dir), func(folder string) bool { return fileIn(folder, others()) != "" })
 	}
 	if c.Mesh.Listen != "" {
 		folders = append(folders, s.stateDir(c))
@@ -143,10 +145,27 @@ func (c *Config) ownFiles(dir string) (files []string) {
 
 // withTargets returns the path of each file, and the target of its links.
 func withTargets(files []string) (all []string) {
+	folders := followedFolders{}
 	for _, f := range files {
-		all = append(all, filepath.Join(followed(filepath.Dir(f)), filepath.Base(f)), followed(f))
+		place, target := folders.follow(f)
+		all = append(all, place, target)
 	}
 	return all
+}
+
+// followedFolders has the results of followed for folders. One folder can have 100,000 zone files.
+type followedFolders map[string]string
+
+// follow returns where a file is, and the target of its links.
+func (known followedFolders) follow(path string) (place, target string) {
+	dir := filepath.Dir(path)
+	if known[dir] == "" {
+		known[dir] = followed(dir)
+	}
+	if place = filepath.Join(known[dir], filepath.Base(path)); file.IsLink(place) {
+		return place, followed(place)
+	}
+	return place, place
 }
 
 // fileIn returns the first of these files that is in a folder, "" if there is none.
@@ -161,14 +180,14 @@ func fileIn(folder string, files []string) string {
 // separate reports folders of copies that have other files of the configuration in them. The process may write to these folders, so it could
 // change the configuration and its secrets.
 func (l *loaded) separate(report zones.Reporter) {
-	others := withTargets(l.files)
+	others := sync.OnceValue(func() []string { return withTargets(l.files) })
 	told := map[string]bool{}
 	check := func(key, dir string) {
 		if told[dir] {
 			return
 		}
 		told[dir] = true
-		if other := fileIn(dir, others); other != "" {
+		if other := fileIn(dir, others()); other != "" {
 			report(key, "the folder "+dir+" also has "+other, "a file in a folder that has only copies of zones, such as copies/")
 		}
 	}
@@ -236,16 +255,16 @@ func explainDenied(files []string, secrets []secret) error {
 
 // keepSecrets reports zones that read a secret, as the zone file itself or with $INCLUDE.
 func (l *loaded) keepSecrets(report zones.Reporter) {
-	secrets := map[string]bool{}
+	secrets, folders := map[string]bool{}, followedFolders{}
 	for _, s := range l.secrets(l.dir) {
 		secrets[followed(s.file)] = true
 	}
 	for i, z := range l.zoneConfigs[:l.own] {
-		if z.Content == nil || l.stored != nil && !z.Fed { // a file in a store can include no local file
+		if len(secrets) == 0 || z.Content == nil || l.stored != nil && !z.Fed { // a file in a store can include no local file
 			continue
 		}
 		for _, f := range z.Content.Files() {
-			if secrets[followed(f)] {
+			if _, target := folders.follow(f); secrets[target] {
 				report(keyOf("zones", i)+".file", f, "files with records: this one has a secret of this node")
 			}
 		}

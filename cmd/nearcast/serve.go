@@ -25,6 +25,7 @@ on SIGHUP. If the new configuration has an error, it keeps the old one. SIGTERM 
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			hup := hangUps()
+			limitGarbage()
 			ctx, stop := untilSignal(cmd.Context())
 			defer stop()
 			log := newLog()

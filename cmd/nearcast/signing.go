@@ -140,12 +140,13 @@ func (l *loaded) breaksTrust(next *loaded) error {
 // checkInnerZones reports zones that are inside a signed zone, but not delegated there. The signed zone would prove that they do not exist. If its primaries must repair it, this is a warning.
 func (l *loaded) checkInnerZones(d *document) {
 	for i, z := range l.Set.Zones[:l.own] {
-		outer := z.Above.Zone
-		if outer == nil || !outer.IsSigned() || z.Above.Kind == zones.Referral || z.Catalog {
+		above := l.Set.Above(z)
+		outer := above.Zone
+		if outer == nil || !outer.IsSigned() || above.Kind == zones.Referral || z.Catalog {
 			continue
 		}
 		why := fmt.Sprintf("NS records for it in the signed zone %s. Without them, validating resolvers reject its answers", strings.TrimSuffix(outer.Name, "."))
-		if key := keyOf("zones", i) + ".name"; l.zoneConfigs[outer.Index].Fed {
+		if key := keyOf("zones", i) + ".name"; l.zoneConfigs[l.position(outer.Name)].Fed {
 			d.warn(key, "this zone needs "+why)
 		} else {
 			d.report(key, l.Zones[i].Name, "a zone with "+why)

@@ -6,10 +6,12 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/nearcast/nearcast/internal/parallel"
 	"github.com/nearcast/nearcast/zones"
 )
 
@@ -23,49 +25,54 @@ type filesRead struct {
 func readSince(began time.Time, files ...string) filesRead {
 	slices.Sort(files)
 	r := filesRead{files: slices.Compact(files)}
-	r.seen = stampFiles(r.files)
-	if slices.ContainsFunc(r.files, func(f string) bool { return changedSince(f, began) }) {
-		r.seen = ""
+	if seen, changed := stampSince(r.files, began); !changed {
+		r.seen = seen
 	}
 	return r
 }
 
-// changedSince tells if a file, its owner or its mode may have changed since a time.
-func changedSince(file string, t time.Time) bool {
-	var s unix.Stat_t
-	if unix.Stat(file, &s) != nil {
-		return false // it does not exist, or cannot be reached
-	}
-	return time.Unix(s.Ctim.Unix()).After(t.Add(-zones.ClockGrain))
-}
-
 // stampFiles returns a text that changes when one of the files changes, or when the process may read it, or no longer may.
 func stampFiles(files []string) string {
-	var b strings.Builder
-	for _, f := range files {
-		info, err := os.Stat(f)
+	stamp, _ := stampSince(files, time.Now())
+	return stamp
+}
+
+// stampSince is stampFiles. It also tells if a file, its owner or its mode may have changed since a time.
+func stampSince(files []string, t time.Time) (stamp string, changed bool) {
+	lines := make([]string, len(files))
+	var newer atomic.Bool
+	parallel.Each(len(files), func(i int) {
+		var s unix.Stat_t
+		f := files[i]
+		err := unix.Stat(f, &s)
 		if err == nil {
+			if time.Unix(s.Ctim.Unix()).After(t.Add(-zones.ClockGrain)) {
+				newer.Store(true)
+			}
 			err = unix.Access(f, unix.R_OK)
 		}
 		if err != nil {
-			fmt.Fprintf(&b, "%s: %v\n", f, err)
-			continue
+			lines[i] = fmt.Sprintf("%s: %v\n", f, err)
+			return
 		}
-		size := info.Size()
-		if info.IsDir() { // a copy program can keep the time of a folder, although it adds a file
+		if s.Mode&unix.S_IFMT == unix.S_IFDIR { // a copy program can keep the time of a folder, although it adds a file
 			entries, _ := os.ReadDir(f) // the reload reports the error
-			size = int64(len(entries))
+			s.Size = int64(len(entries))
 		}
-		fmt.Fprintf(&b, "%s: %d %d\n", f, size, info.ModTime().UnixNano())
-	}
-	return b.String()
+		lines[i] = fmt.Sprintf("%s: %d %d\n", f, s.Size, s.Mtim.Nano())
+	})
+	return strings.Join(lines, ""), newer.Load()
 }
 
 // changedFiles names the files that differ between two stamps.
 func changedFiles(before, after string) string {
 	var names []string
+	same := map[string]bool{}
+	for line := range strings.Lines(before) {
+		same[line] = true
+	}
 	for line := range strings.Lines(after) {
-		if !strings.Contains(before, line) {
+		if !same[line] {
 			name, _, _ := strings.Cut(line, ": ")
 			names = append(names, name)
 		}

@@ -16,6 +16,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/nearcast/nearcast/healthmesh"
+	"github.com/nearcast/nearcast/internal/file"
 	"github.com/nearcast/nearcast/internal/store"
 	"github.com/nearcast/nearcast/zones"
 )
@@ -195,12 +196,16 @@ func (s source) ownFile() []string {
 // parse is parseConfig for any source. For a store, it also returns the files of this version.
 func (s source) parse() (*document, *Config, store.Files, error) {
 	if s.mirror == nil {
-		d, c, err := parseConfig(s.path)
+		data, err := file.Read(s.path, maxConfig)
+		if err != nil {
+			return nil, nil, nil, err
+		}
+		d, c, err := s.parsed.parse(s.path, data)
 		return d, c, nil, err
 	}
 	files := *s.mirror.newest.Load()
 	s.mirror.tried.Store(&files)
-	d, c, err := parseText(s.path, []byte(files[s.mirror.store.Main]))
+	d, c, err := s.parsed.parse(s.path, []byte(files[s.mirror.store.Main]))
 	if err != nil {
 		return nil, nil, nil, err
 	}

@@ -98,9 +98,10 @@ func (l *loaded) warnOfTargets(d *document) {
 		if z.SOA != nil && strings.Contains(z.SOA.RRs[0].(*dns.SOA).Mbox, "@") {
 			d.warn(keyOf("zones", i)+".file", `the mail address in the SOA has "@". Write "." in its place: hostmaster.example.com.`)
 		}
+		inside := "." + z.Name
 		for _, rr := range z.Records {
 			target := targetOf(rr)
-			if strings.HasSuffix(strings.ToLower(target), "."+z.Name) && l.Set.Lacks(target) {
+			if strings.HasSuffix(strings.ToLower(target), inside) && l.Set.Lacks(target) {
 				d.warn(keyOf("zones", i)+".file", fmt.Sprintf("the %s record of %s names %s, which does not exist. If this is a name of another zone, add its final dot in the zone file",
 					dns.Type(rr.Header().Rrtype), rr.Header().Name, target))
 				break

@@ -3,6 +3,7 @@ package dnssec
 import (
 	"crypto/sha256"
 	"encoding/binary"
+	"reflect"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -61,6 +62,11 @@ func NewSigner(zone string, keys []*Key, now time.Time, previous *Signer) *Signe
 		}
 	}
 	return s
+}
+
+// Equal tells if two signers make the same records. Both can be nil.
+func (s *Signer) Equal(o *Signer) bool {
+	return s == o || s != nil && o != nil && s.cache == o.cache && reflect.DeepEqual(s.Keys, o.Keys) // only signers of the same week share a cache
 }
 
 // IsCurrent tells if the signer is for the week of a moment.
