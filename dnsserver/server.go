@@ -74,6 +74,7 @@ type Server struct {
 	queues   []udp.Queue // see AddQueue
 	tcp      []*tcpListener
 	addrs    []string
+	udpAddrs []netip.AddrPort
 	earlier  inherited // sockets that no address has taken yet; only for Listen
 	pulse    pulse
 	limiter  *limiter
@@ -248,7 +249,7 @@ func (s *Server) listen(a netip.AddrPort) error {
 		bound := netip.AddrPortFrom(a.Addr(), uint16(ln.Addr().(*net.TCPAddr).Port))
 		if err = s.listenUDP(bound); err == nil {
 			s.tcp = append(s.tcp, newTCPListener(s, ln, TCP))
-			s.addrs = append(s.addrs, bound.String())
+			s.addrs, s.udpAddrs = append(s.addrs, bound.String()), append(s.udpAddrs, bound)
 			return nil
 		}
 		err = errors.Join(err, ln.Close())
@@ -311,6 +312,9 @@ func closeAll(conns []*net.UDPConn) (err error) {
 	}
 	return err
 }
+
+// UDPAddrs returns the addresses of the UDP sockets.
+func (s *Server) UDPAddrs() []netip.AddrPort { return s.udpAddrs }
 
 // Addrs returns the addresses in use.
 func (s *Server) Addrs() []string { return s.addrs }

@@ -33,6 +33,7 @@ var rules = []struct {
 	{from: "steer", never: "github.com/hashicorp", why: "a build must not be able to wait for gossip"},
 	{from: "steer", never: "net/http", why: "steering is pure"},
 	{from: "steer", never: "math/rand", why: "the same inputs give the same answers on every director", direct: true},
+	{from: "dnsserver", never: "dnsserver/xdp", why: "a worker must not know where its packets come from"},
 	{from: "dnsserver", never: "cmd", why: "wiring is outermost"},
 	{from: "dnsserver", never: "github.com/hashicorp", why: "a query must not be able to wait for gossip", direct: true},
 	{from: "dnsserver", never: "github.com/oschwald", why: "a query is answered from compiled tables", direct: true},

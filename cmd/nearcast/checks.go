@@ -63,12 +63,13 @@ func describeChecks(checks []check.Check, need int) string {
 type rights struct {
 	programs bool // to run programs
 	echoes   bool // to send and receive ICMP
+	devices  bool // to take packets from network devices, only until the sockets are open
 }
 
-// rights returns the rights that a node needs for its configuration. Directors make no checks, so they need none.
+// rights returns the rights that a node needs for its configuration. Directors make no checks.
 func (s source) rights(c *Config) (r rights) {
 	if s.agent == "" {
-		return r
+		return rights{devices: len(c.Listen.XDP) > 0}
 	}
 	var all []check.Check
 	for _, z := range c.Zones {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net"
 	"os/user"
+	"strings"
 
 	"github.com/miekg/dns"
 
@@ -57,6 +58,9 @@ type Listen struct {
 	DNS []string `mapstructure:"dns"`
 	// Addresses for DNS over TLS (RFC 7858), each "address:port". The usual port is 853. Optional. Needs dns.tls.
 	TLS []string `mapstructure:"tls"`
+	// Network devices, such as eth0, from which the director takes queries over UDP directly (AF_XDP). It then answers about twice as many. But these queries do not pass the machine's
+	// firewall. If a device cannot be used, the director warns and uses sockets. docs/OPERATING.md explains it. Optional.
+	XDP []string `mapstructure:"xdp"`
 	// The address for the API and the metrics, "address:port". Optional, default 127.0.0.1:8053. docs/API.md says how Prometheus on another host can
 	// reach it.
 	Admin string `mapstructure:"admin"`
@@ -67,11 +71,19 @@ type Listen struct {
 // listenKeys lists the keys of Listen for DNS. Each is also a flag of directors. A new transport needs a row here.
 var listenKeys = []struct {
 	name, help string
-	addresses  func(*Listen) *[]string
+	values     func(*Listen) *[]string
+	isValid    func(string) bool
+	accepted   string
 }{
-	{"dns", "addresses for DNS", func(l *Listen) *[]string { return &l.DNS }},
-	{"tls", "addresses for DNS over TLS", func(l *Listen) *[]string { return &l.TLS }},
+	{"dns", "addresses for DNS", func(l *Listen) *[]string { return &l.DNS }, isAddrPort, acceptedAddrPort},
+	{"tls", "addresses for DNS over TLS", func(l *Listen) *[]string { return &l.TLS }, isAddrPort, acceptedAddrPort},
+	{"xdp", "network devices for AF_XDP", func(l *Listen) *[]string { return &l.XDP }, isDeviceName, "the name of a network device, such as eth0"},
 }
+
+const acceptedAddrPort = `"address:port", such as 192.0.2.1:53 or [2001:db8::1]:53`
+
+// isDeviceName tells if Linux accepts a name for a network device.
+func isDeviceName(s string) bool { return s != "" && len(s) <= 15 && !strings.ContainsAny(s, "/: \t") }
 
 // Region is a region with the load sources and backends that its agents watch.
 type Region struct {
@@ -182,9 +194,9 @@ func (c *Config) adminAddr() string {
 // relative to dir.
 func (c *Config) validate(dir string, report zones.Reporter) {
 	for _, k := range listenKeys {
-		for i, addr := range *k.addresses(&c.Listen) {
-			if !isAddrPort(addr) {
-				report(keyOf("listen."+k.name, i), addr, `"address:port", such as 192.0.2.1:53 or [2001:db8::1]:53`)
+		for i, value := range *k.values(&c.Listen) {
+			if !k.isValid(value) {
+				report(keyOf("listen."+k.name, i), value, k.accepted)
 			}
 		}
 	}

@@ -76,10 +76,12 @@ func confine(name string, writable []string, optional string, keep rights, dry b
 	return nil
 }
 
-// capabilities returns the capabilities that these rights need all the time: raw sockets, if the system does not allow
-// ping sockets.
+// capabilities returns the capabilities that these rights need. Echoes need raw sockets, if the system does not allow ping sockets.
 func (r rights) capabilities() []cap.Value {
-	if r.echoes {
+	switch {
+	case r.devices:
+		return []cap.Value{cap.NET_RAW, cap.BPF, cap.PERFMON, cap.IPC_LOCK}
+	case r.echoes:
 		return []cap.Value{cap.NET_RAW}
 	}
 	return nil

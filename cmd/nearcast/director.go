@@ -63,6 +63,7 @@ type director struct {
 	announcedStatus atomic.Pointer[admin.Announced] // nil if no zone allows announced names
 	keeper          *steer.Keeper
 	dns             *dnsserver.Server
+	devices         devices
 	admin           *admin.Server
 	reloads         *prometheus.CounterVec
 	refused         atomic.Pointer[string]             // why not all files on disk are in use; nil if they are
@@ -158,9 +159,9 @@ func (d *director) run(ctx context.Context, ready func()) (err error) {
 	ready()
 	err = group.Wait()
 	d.challenges.End()
-	err = errors.Join(err, d.leave())
+	err = errors.Join(err, d.leave(), d.devices.detach()) // from now on, queries go to the sockets, where they can wait
 	stop()
-	return errors.Join(err, dns.Wait())
+	return errors.Join(err, dns.Wait(), d.devices.close())
 }
 
 // startKeeper builds the first snapshot. The mesh may have brought newer lists than those on disk.
@@ -260,11 +261,14 @@ func (d *director) listen() (err error) {
 		Snapshot: d.keeper.Snapshot, Follow: d.keeper.Follow, Explain: d.dns.Explain, Transferred: d.dns.Transferred, Mesh: d.mesh, Metrics: metrics, Reload: d.askReload, AcceptGeo: d.acceptGeo, Announced: d.announcedStatus.Load, Confirm: d.confirm,
 		Refused: d.notCurrent, LastChange: d.changed.Load, Log: d.log,
 	})
+	if err == nil {
+		d.openDevices(metrics)
+	}
 	if err == nil && d.alone {
 		err = dropCapabilities(rights{})
 	}
 	if err != nil {
-		return errors.Join(err, d.dns.Close())
+		return errors.Join(err, d.dns.Close(), d.devices.close())
 	}
 	return nil
 }

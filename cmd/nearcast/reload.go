@@ -251,7 +251,7 @@ func (l *loaded) settingsAtStart() *loaded {
 func (l *loaded) fixedOfDirector(next *loaded) map[string]bool {
 	fixed := l.fixed(next)
 	for _, k := range listenKeys {
-		fixed["listen."+k.name] = slices.Equal(*k.addresses(&l.Listen), *k.addresses(&next.Listen))
+		fixed["listen."+k.name] = slices.Equal(*k.values(&l.Listen), *k.values(&next.Listen))
 	}
 	fixed["listen.admin"] = l.Listen.Admin == next.Listen.Admin
 	fixed["listen.agents"] = l.Listen.Agents == next.Listen.Agents

@@ -62,7 +62,7 @@ func (s *source) directorFlags(cmd *cobra.Command) []string {
 	cmd.Flags().StringVar(&s.over.listen.Agents, "agents", "", "address for agents that only connect outwards, instead of listen.agents")
 	names := []string{"admin", "agents"}
 	for _, k := range listenKeys {
-		cmd.Flags().StringSliceVar(k.addresses(&s.over.listen), k.name, nil, k.help+", instead of listen."+k.name)
+		cmd.Flags().StringSliceVar(k.values(&s.over.listen), k.name, nil, k.help+", instead of listen."+k.name)
 		names = append(names, k.name)
 	}
 	return names
@@ -71,8 +71,8 @@ func (s *source) directorFlags(cmd *cobra.Command) []string {
 // apply replaces the settings for which there are flags.
 func (o *overrides) apply(c *Config) {
 	for _, k := range listenKeys {
-		if from := *k.addresses(&o.listen); from != nil {
-			*k.addresses(&c.Listen) = from
+		if from := *k.values(&o.listen); from != nil {
+			*k.values(&c.Listen) = from
 		}
 	}
 	set := func(to *string, from string) {

@@ -96,9 +96,11 @@ func must(t *testing.T, err error) {
 	}
 }
 
+const page = "../../docs/BENCHMARKS.md"
+
 func publish(t *testing.T, part string, rows [][]string) {
 	t.Helper()
-	lab.Publish(t, "../../docs/BENCHMARKS.md", map[string]string{part: lab.Table(rows)}, *update)
+	lab.Publish(t, page, map[string]string{part: lab.Table(rows)}, *update)
 }
 
 // A figure has one value for each round.

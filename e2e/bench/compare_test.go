@@ -56,6 +56,10 @@ func compare(t *testing.T, w *wire, kinds ...kind) (all []*result) {
 	for range *rounds {
 		for _, r := range all {
 			runtime.GC() // now, and not during a measurement
+			datagrams := 0
+			if r.xdp {
+				datagrams = w.server.Datagrams(t)
+			}
 			s := w.prepare(t, r.kind, j).run(t, firstQuery(r.kind, queries))
 			s.settle(t)
 			s.busy(t, warmUp, queries)
@@ -69,8 +73,8 @@ func compare(t *testing.T, w *wire, kinds ...kind) (all []*result) {
 			r.p99.add(micros(slow.wait(0.99)))
 			r.start.add(s.start.Seconds())
 			r.peak.add(s.peak(t))
-			if s.stop(); r.xdp {
-				w.server.IP(t, "link set "+device+" xdp off") // Knot DNS leaves its program there
+			if s.stop(t); r.xdp && w.server.Datagrams(t) > datagrams+1000 {
+				t.Fatalf("%s has used sockets:\n%s", r.name, &s.log)
 			}
 		}
 	}
@@ -114,7 +118,15 @@ func TestSockets(t *testing.T) {
 
 func TestXDP(t *testing.T) {
 	measuring(t, gdnsd, knot)
-	all := compare(t, newCable(t), echo, gdnsd, nearcast, nearcast.withXDP(), knot.withXDP())
+	w, kinds := newCable(t), []kind{echo, gdnsd, nearcast, nearcast.withXDP()}
+	if s := w.prepare(t, knot.withXDP(), newJob(t)); s.starts(t, plain()[0]) {
+		s.stop(t)
+		kinds = append(kinds, s.kind)
+	} else {
+		log := s.log.String()
+		t.Logf("%s is left out, because it does not start on this machine: ...%s", s.name, log[max(len(log)-700, 0):])
+	}
+	all := compare(t, w, kinds...)
 	publish(t, "xdp", costs(all))
 	publish(t, "xdp at a low rate", waits(all))
 }

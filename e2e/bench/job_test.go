@@ -51,10 +51,14 @@ const maxClients = 100_000
 // newJob draws clients from the database of the flag -db. Without the flag, it makes a small database.
 func newJob(t *testing.T) *job {
 	t.Helper()
-	path := *database
-	if path == "" {
-		path = smallDatabase(t)
+	if *database == "" {
+		return drawClients(t, smallDatabase(t))
 	}
+	return drawClients(t, *database)
+}
+
+func drawClients(t *testing.T, path string) *job {
+	t.Helper()
 	path, err := filepath.Abs(path)
 	must(t, err)
 	db, err := maxminddb.Open(path)

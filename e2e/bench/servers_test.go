@@ -3,7 +3,6 @@
 package bench
 
 import (
-	"fmt"
 	"net"
 	"net/netip"
 	"os"
@@ -11,7 +10,6 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
-	"sync/atomic"
 	"syscall"
 	"testing"
 	"text/template"
@@ -32,20 +30,11 @@ type wire struct {
 
 var loopback = &wire{from: netip.MustParseAddr("127.0.0.1"), to: netip.MustParseAddr("127.0.0.1")}
 
-const device = "eth0" // of both ends of a cable
-
-var cables atomic.Int64
-
-// newCable connects two network namespaces with a pair of virtual Ethernet devices.
+// newCable returns a wire between two network namespaces.
 func newCable(t *testing.T) *wire {
 	t.Helper()
-	lab.Need(t, "root", lab.IsRoot())
-	id := fmt.Sprintf("nearcast-bench-%d-%d", os.Getpid(), cables.Add(1))
-	w := &wire{lab.AddNamespace(t, id+"-load"), lab.AddNamespace(t, id), netip.MustParseAddr("198.18.0.1"), netip.MustParseAddr("198.18.0.2")}
-	w.client.IP(t, "link add eth0 address 02:00:00:00:00:01 type veth peer name eth0 address 02:00:00:00:00:02 netns "+id,
-		"addr add 198.18.0.1/24 dev eth0", "link set eth0 up", "neigh add 198.18.0.2 lladdr 02:00:00:00:00:02 dev eth0")
-	w.server.IP(t, "addr add 198.18.0.2/24 dev eth0", "link set eth0 up", "neigh add 198.18.0.1 lladdr 02:00:00:00:00:01 dev eth0")
-	return w
+	p := lab.NewPair(t)
+	return &wire{p.Client, p.Server, lab.Client4, lab.Server4}
 }
 
 func (w *wire) atClient(f func()) {
@@ -91,6 +80,7 @@ type server struct {
 	kind
 	settings
 	wire    *wire
+	cores   string // as taskset reads them
 	process *lab.Process
 	pid     int
 	start   time.Duration // until its first right answer
@@ -100,7 +90,7 @@ type server struct {
 // prepare writes the files of a server. changes can change its settings.
 func (w *wire) prepare(t *testing.T, k kind, j *job, changes ...func(*settings)) *server {
 	t.Helper()
-	s := &server{kind: k, wire: w, settings: settings{
+	s := &server{kind: k, wire: w, cores: strconv.Itoa(serverCore), settings: settings{
 		Addr: netip.AddrPortFrom(w.to, freePort(t)), Admin: netip.AddrPortFrom(loopback.to, freePort(t)), Client: w.from, Database: j.database, Regions: regions, Rules: rules,
 	}}
 	var err error
@@ -108,7 +98,7 @@ func (w *wire) prepare(t *testing.T, k kind, j *job, changes ...func(*settings))
 	must(t, err)
 	t.Cleanup(func() { os.RemoveAll(s.Dir) })
 	if k.xdp {
-		s.XDP = device
+		s.XDP = lab.Device
 	}
 	for _, change := range changes {
 		change(&s.settings)
@@ -144,7 +134,15 @@ const startTime = 2 * time.Minute
 // run starts a server on its own core, and waits until it answers the query rightly.
 func (s *server) run(t *testing.T, first query) *server {
 	t.Helper()
-	args := []string{"taskset", "--cpu-list", strconv.Itoa(serverCore)}
+	if !s.starts(t, first) {
+		t.Fatalf("%s does not answer:\n%s", s.name, &s.log)
+	}
+	return s
+}
+
+func (s *server) starts(t *testing.T, first query) bool {
+	t.Helper()
+	args := []string{"taskset", "--cpu-list", s.cores}
 	for _, arg := range s.command {
 		args = append(args, strings.NewReplacer("{programs}", programs(t), "{host}", s.Addr.Addr().String(), "{port}", strconv.Itoa(int(s.Addr.Port()))).Replace(arg))
 	}
@@ -157,14 +155,19 @@ func (s *server) run(t *testing.T, first query) *server {
 	s.process, s.pid = lab.Start(t, cmd), cmd.Process.Pid
 	for !first.isRight(s.ask(t, first.packet, 2*time.Millisecond)) {
 		if !s.process.Runs() || time.Since(began) > startTime {
-			t.Fatalf("%s does not answer:\n%s", s.name, &s.log)
+			return false
 		}
 	}
 	s.start = time.Since(began)
-	return s
+	return true
 }
 
-func (s *server) stop() { s.process.Stop(syscall.SIGTERM) }
+func (s *server) stop(t *testing.T) {
+	t.Helper()
+	if s.process.Stop(syscall.SIGTERM); s.xdp {
+		s.wire.server.IP(t, "link set "+lab.Device+" xdp off") // Knot DNS leaves its program there
+	}
+}
 
 // ask sends one query. It returns nil if no reply comes in time.
 func (s *server) ask(t *testing.T, q []byte, timeout time.Duration) []byte {

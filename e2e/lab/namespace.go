@@ -29,7 +29,7 @@ const Threads = 4
 const askTimeout, dialTimeout = 5 * time.Second, 2 * time.Second
 
 // AddNamespace creates a network with only a loopback interface. It is removed when the test ends.
-func AddNamespace(t *testing.T, name string) *Namespace {
+func AddNamespace(t testing.TB, name string) *Namespace {
 	t.Helper()
 	n := &Namespace{name: name, work: make(chan func())}
 	if out, err := exec.Command("ip", "netns", "add", name).CombinedOutput(); err != nil {
@@ -61,7 +61,7 @@ func AddNamespace(t *testing.T, name string) *Namespace {
 }
 
 // IP runs the program ip to change the namespace.
-func (n *Namespace) IP(t *testing.T, commands ...string) {
+func (n *Namespace) IP(t testing.TB, commands ...string) {
 	t.Helper()
 	for _, c := range commands {
 		if out, err := exec.Command("ip", append([]string{"-n", n.name}, strings.Fields(c)...)...).CombinedOutput(); err != nil {
