@@ -6,12 +6,12 @@ import (
 	"net"
 	"time"
 
-	"github.com/nearcast/nearcast/dnsserver/udp"
+	"github.com/nearcast/nearcast/internal/parallel"
 )
 
 // maxHandshakes returns how many TLS handshakes may use a core at the same time. A handshake costs the client nearly nothing, but
 // the server about a millisecond. This leaves half of the cores to queries, for any number of handshakes.
-func maxHandshakes() int { return max(1, udp.Cores()/2) }
+func maxHandshakes() int { return max(1, parallel.Cores()/2) }
 
 var errBusy = errors.New("too many TLS handshakes")
 

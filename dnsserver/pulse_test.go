@@ -24,7 +24,7 @@ func TestPulse(t *testing.T) {
 	othersBeat := func() bool {
 		s.pulse.mu.Lock()
 		defer s.pulse.mu.Unlock()
-		return beats.Load() == hangs && len(s.pulse.alive) == min(len(s.sockets), s.cores)-1
+		return beats.Load() == hangs && len(s.pulse.alive) == len(s.queues)-1
 	}
 	if !testhelp.Eventually(othersBeat) {
 		t.Errorf("%d beats, want %d", beats.Load(), hangs)

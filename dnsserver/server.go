@@ -24,6 +24,7 @@ import (
 	"github.com/nearcast/nearcast/healthmesh/health"
 	"github.com/nearcast/nearcast/healthmesh/view"
 	"github.com/nearcast/nearcast/internal/loglimit"
+	"github.com/nearcast/nearcast/internal/parallel"
 	"github.com/nearcast/nearcast/internal/udpbuffer"
 	"github.com/nearcast/nearcast/steer"
 	"github.com/nearcast/nearcast/zones"
@@ -31,7 +32,7 @@ import (
 
 // The limits of a server.
 const (
-	maxWorkers  = 64              // for UDP: more than one for each core gains nothing, and few machines have more cores
+	maxWorkers  = 64              // UDP sockets of one address: more than one for each core gains nothing, and few machines have more cores
 	maxQuery    = udp.MaxQuery    // octets, also over TCP
 	portTries   = 16              // tries to find a port that is free for both TCP and UDP, if any port will do
 	maxPanics   = 1               // log lines a minute about queries that failed with a panic: an attacker may send many
@@ -69,9 +70,8 @@ type Options struct {
 type Server struct {
 	o        Options
 	tls      *tls.Config // takes the certificate from the settings
-	cores    int         // that UDP workers use
 	sockets  []*udp.Socket
-	queues   []udp.Queue // see AddQueue
+	queues   []udp.Queue // the sockets, and those of AddQueue. Each has a worker
 	tcp      []*tcpListener
 	addrs    []string
 	udpAddrs []netip.AddrPort
@@ -122,7 +122,7 @@ func (c cause) String() string {
 // Listen binds all addresses. If one fails, it binds none.
 func Listen(o Options) (*Server, error) {
 	s := &Server{o: o, panics: loglimit.New(o.Log, maxPanics), limiter: newLimiter(), transfers: newKeyedSemaphore(maxTransfers, maxTransfersOf)}
-	s.cores, s.known = min(udp.Cores(), maxWorkers), &knownSources{seed: maphash.MakeSeed()}
+	s.known = &knownSources{seed: maphash.MakeSeed()}
 	s.notifier, s.refresher = newNotifier(s), newZoneRefresher(s)
 	s.notified = s.refresher.notified
 	s.updates, s.updateLog = semaphore.NewWeighted(maxUpdates), loglimit.New(o.Log, maxUpdateLines)
@@ -155,7 +155,7 @@ func Listen(o Options) (*Server, error) {
 	return s, nil
 }
 
-// AddQueue makes the workers also answer the queries of a queue. It must not bring updates. Call it before Serve, and close the queue after it.
+// AddQueue makes the server also answer the queries of a queue. It must not bring updates. Call it before Serve, and close the queue after it.
 func (s *Server) AddQueue(q udp.Queue) { s.queues = append(s.queues, q) }
 
 // Expect prepares for a new set. Call it before a snapshot has the set. Otherwise a worker must do this work, and queries wait.
@@ -281,7 +281,7 @@ func (s *Server) listenUDP(a netip.AddrPort) error {
 			return errors.Join(err, closeAll(conns))
 		}
 	}
-	for len(conns) < min(s.cores, udp.SocketsPerAddress) {
+	for len(conns) < min(parallel.Cores(), maxWorkers, udp.SocketsPerAddress) {
 		var lc net.ListenConfig
 		lc.Control = func(_, _ string, c syscall.RawConn) error { return udp.SetOptions(c, a.Addr()) }
 		conn, err := lc.ListenPacket(context.Background(), network("udp", a), a.String())
@@ -301,7 +301,7 @@ func (s *Server) listenUDP(a netip.AddrPort) error {
 		if err != nil {
 			return errors.Join(err, closeAll(conns[i+1:]))
 		}
-		s.sockets = append(s.sockets, socket)
+		s.sockets, s.queues = append(s.sockets, socket), append(s.queues, socket)
 	}
 	return nil
 }

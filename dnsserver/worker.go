@@ -7,52 +7,40 @@ import (
 	"github.com/nearcast/nearcast/dnsserver/udp"
 )
 
-// A worker answers the queries of some queues over UDP. There is one for each core.
+// A worker answers the queries of one queue over UDP.
 type worker struct {
-	udp.Worker
-	s      *Server
-	floods []flood // by position in Queues
-	meter  Meter
-	batch  BatchContext
-	next   int // the packet of the batch that is being answered
+	s     *Server
+	queue udp.Queue
+	flood flood
+	meter Meter
+	batch BatchContext
+	next  int // the packet of the batch that is being answered
 }
 
-// newWorkers spreads the sockets and the other queues over the workers. The sockets of one address follow each other, so they get different workers.
 func (s *Server) newWorkers() (all []*udp.Worker) {
-	var queues []udp.Queue
-	for _, socket := range s.sockets {
-		queues = append(queues, socket)
-	}
-	queues = append(queues, s.queues...)
-	n := min(len(queues), s.cores)
-	for first := range n {
-		w := &worker{s: s, meter: s.counters.meter()}
-		for i := first; i < len(queues); i += n {
-			w.Queues, w.floods = append(w.Queues, queues[i]), append(w.floods, flood{})
-		}
-		w.Answer, w.Beat, w.BeatEvery = w.answer, func() { s.pulse.beat(first, n) }, s.o.Watchdog/beats
-		all = append(all, &w.Worker)
+	for i, q := range s.queues {
+		w := &worker{s: s, queue: q, meter: s.counters.meter()}
+		all = append(all, &udp.Worker{Queue: q, Answer: w.answer, Beat: func() { s.pulse.beat(i, len(s.queues)) }, BeatEvery: s.o.Watchdog / beats})
 	}
 	return all
 }
 
 // answer answers a batch, with one snapshot for all of its queries.
-func (w *worker) answer(queue int, packets []udp.Packet, now time.Time) {
-	q, f := w.Queues[queue], &w.floods[queue]
+func (w *worker) answer(packets []udp.Packet, now time.Time) {
 	w.batch = w.s.newBatch(now)
-	shed := f.sheds(q, len(packets), now)
+	shed := w.flood.sheds(w.queue, len(packets), now)
 	for w.next = 0; w.next < len(packets); w.next++ {
-		w.answerRest(q, packets, shed, !f.lasts(now))
+		w.answerRest(packets, shed, !w.flood.lasts(now))
 	}
 	w.meter.flush()
 	w.batch = BatchContext{} // a worker without queries must not keep old zones in memory
-	if lost := q.Send(); lost > 0 {
+	if lost := w.queue.Send(); lost > 0 {
 		w.s.dropMany(sendError, lost)
 	}
 }
 
 // answerRest answers the packets from w.next on. After a panic, only one reply is lost, and w.next is its position.
-func (w *worker) answerRest(q udp.Queue, packets []udp.Packet, shed, learn bool) {
+func (w *worker) answerRest(packets []udp.Packet, shed, learn bool) {
 	s, b, unknown := w.s, &w.batch, 0
 	defer func() {
 		if p := recover(); p != nil {
@@ -76,7 +64,7 @@ func (w *worker) answerRest(q udp.Queue, packets []udp.Packet, shed, learn bool)
 		reply := Answer(p.Reply, query, source, UDP, b, &w.meter)
 		if u := b.accepted; u != nil {
 			b.accepted = nil
-			w.finishLater(u, q)
+			w.finishLater(u)
 		}
 		if p.Reply = reply; learn && reply != nil {
 			s.known.notice(source, false, b.Now)
@@ -86,8 +74,8 @@ func (w *worker) answerRest(q udp.Queue, packets []udp.Packet, shed, learn bool)
 }
 
 // finishLater finishes an update. Only sockets get updates, because only they can send a reply after the batch.
-func (w *worker) finishLater(u *update, q udp.Queue) {
-	send := q.(*udp.Socket).Later(w.next)
+func (w *worker) finishLater(u *update) {
+	send := w.queue.(*udp.Socket).Later(w.next)
 	w.s.finishLater(u, func(reply []byte) {
 		if send(reply) != nil {
 			w.s.drop(sendError)

@@ -4,9 +4,10 @@ import (
 	"cmp"
 	"encoding/binary"
 	"math"
-	"runtime"
 	"slices"
 	"sync"
+
+	"github.com/nearcast/nearcast/internal/parallel"
 )
 
 // maxSites is the most sites in one ranking. No operator has as many regions, and the number fits into the 16 bits of a
@@ -58,7 +59,7 @@ func (t *Table) Rank(p Preference) *Map {
 		panic("geo: more sites than a ranking holds")
 	}
 	m := &Map{table: t, byPlace: make([]uint32, len(t.places.spots))}
-	workers := runtime.GOMAXPROCS(0)
+	workers := parallel.Cores()
 	parts := make([]distinctRankings, workers)
 	var wg sync.WaitGroup
 	for w := range workers {

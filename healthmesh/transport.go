@@ -8,7 +8,6 @@ import (
 	"maps"
 	"net"
 	"net/netip"
-	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -19,6 +18,7 @@ import (
 
 	"github.com/nearcast/nearcast/healthmesh/wire"
 	"github.com/nearcast/nearcast/internal/connlimit"
+	"github.com/nearcast/nearcast/internal/parallel"
 )
 
 // The bounds of streams. A node reads a stream before it can check the key. So it bounds the number of streams from others, and the bytes that it holds
@@ -66,7 +66,7 @@ func newTransport(at netip.AddrPort, log *slog.Logger) (*transport, error) {
 	if err != nil {
 		return nil, err
 	}
-	t := &transport{sockets: under, inbound: make(chan net.Conn), working: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)), streams: make(map[string]*connlimit.Limiter[*countedStream]), all: make(map[*countedStream]bool), from: make(map[netip.Prefix]int), paid: make(map[netip.Prefix]time.Time)}
+	t := &transport{sockets: under, inbound: make(chan net.Conn), working: make(chan struct{}, max(1, parallel.Cores()/2)), streams: make(map[string]*connlimit.Limiter[*countedStream]), all: make(map[*countedStream]bool), from: make(map[netip.Prefix]int), paid: make(map[netip.Prefix]time.Time)}
 	t.admitting.Go(t.admit)
 	return t, nil
 }

@@ -81,9 +81,6 @@ func (s *Socket) init() {
 }
 
 // Receive implements Queue.
-//
-// Receive and Send use raw system calls, which Go's scheduler does not notice. A garbage collection must stop all goroutines for a moment, so it waits for the end
-// of such a call. The calls are short: MSG_DONTWAIT keeps them from waiting, and BatchSize bounds their work. To send 32 replies takes about 0.1 ms.
 func (s *Socket) Receive() ([]Packet, error) {
 	for i := range s.received { // the kernel has changed these lengths. An old one would truncate the next address
 		s.in[i].Namelen = unix.SizeofSockaddrInet6
@@ -91,7 +88,7 @@ func (s *Socket) Receive() ([]Packet, error) {
 			s.in[i].Controllen = controlLen
 		}
 	}
-	n, _, errno := syscall.RawSyscall6(unix.SYS_RECVMMSG, uintptr(s.fd), uintptr(unsafe.Pointer(&s.in)), BatchSize, unix.MSG_DONTWAIT, 0, 0)
+	n, _, errno := syscall.Syscall6(unix.SYS_RECVMMSG, uintptr(s.fd), uintptr(unsafe.Pointer(&s.in)), BatchSize, unix.MSG_WAITFORONE, 0, 0)
 	if errno != 0 {
 		s.received = 0
 		return nil, unlessEmpty(errno)
@@ -109,6 +106,9 @@ func (s *Socket) Receive() ([]Packet, error) {
 
 // Send implements Queue. It drops the replies for which the socket has no room. An attacker can fill the socket for seconds, with queries from unused
 // addresses of the server's own network. A worker that waited for room would read no queries.
+//
+// Send uses a raw system call, which Go's scheduler does not notice. A garbage collection must stop all goroutines for a moment, so it waits for the end of the call. To
+// send 32 replies takes about 0.1 ms.
 func (s *Socket) Send() (lost int) {
 	all := 0
 	for i := range s.received {

@@ -27,7 +27,7 @@ func (s *Socket) init() {}
 
 // Receive implements Queue.
 func (s *Socket) Receive() ([]Packet, error) {
-	n, from, err := unix.Recvfrom(s.fd, s.query[:], unix.MSG_DONTWAIT)
+	n, from, err := unix.Recvfrom(s.fd, s.query[:], 0)
 	if err != nil {
 		return nil, unlessEmpty(err)
 	}

@@ -29,7 +29,8 @@ func NewSocket(conn *net.UDPConn) (*Socket, error) {
 	if err != nil {
 		return nil, errors.Join(err, conn.Close())
 	}
-	err = errors.Join(conn.Close(), unix.SetNonblock(s.fd, false)) // the poller takes no file that blocks. All calls have MSG_DONTWAIT
+	wait := unix.NsecToTimeval(int64(ShortWait))
+	err = errors.Join(conn.Close(), unix.SetNonblock(s.fd, false), unix.SetsockoptTimeval(s.fd, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &wait)) // the poller takes no file that blocks
 	if s.File = os.NewFile(uintptr(s.fd), "udp"); err != nil {
 		return nil, errors.Join(err, s.File.Close())
 	}

@@ -5,11 +5,13 @@ import (
 	"errors"
 	"net/netip"
 	"os"
-	"runtime"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/nearcast/nearcast/internal/parallel"
 )
 
 // The sizes of packets and batches.
@@ -36,31 +38,38 @@ const (
 	Damaged      // a wrong checksum, or an impossible source. Sockets never see such packets
 )
 
-// A Queue brings queries to one worker, and takes the replies back. No method waits.
+// A Queue brings queries to one worker, and takes the replies back.
 type Queue interface {
 	// FD returns a descriptor that is readable while queries wait.
 	FD() int
-	// Receive returns at most BatchSize packets. They are valid until Send, which must follow.
+	// Receive returns at most BatchSize packets. It may wait up to ShortWait for the first one. The packets are valid until Send, which must follow.
 	Receive() ([]Packet, error)
-	// Send sends the replies in the packets of the last Receive. It returns how many the kernel has refused.
+	// Send sends the replies in the packets of the last Receive. It does not wait for room, and returns how many replies are lost.
 	Send() (lost int)
 	// Backlog returns how full the queue is, 0 to 1.
 	Backlog() float64
 }
 
-// A Worker serves some queues on one goroutine. The goroutine that reads also answers: another one would cost more time than most answers take.
+// ShortWait is how long a worker waits in Receive, where nothing but a query wakes it. That takes the least processor time. Then it waits in a way that stop can end.
+const ShortWait = 10 * time.Millisecond
+
+// A Worker serves one queue. The goroutine that reads also answers: another one would cost more time than most answers take.
 type Worker struct {
-	Queues []Queue
-	// Answer fills in the replies of a batch from Queues[queue], and sends them. now is when the worker woke up.
-	Answer func(queue int, batch []Packet, now time.Time)
+	Queue Queue
+	// Answer fills in the replies of a batch, and sends them. now is when the batch was received.
+	Answer func(batch []Packet, now time.Time)
 	// Beat is called once in BeatEvery, between two batches. It can be nil if BeatEvery is 0.
 	Beat      func()
 	BeatEvery time.Duration
 }
 
 const (
-	drainRounds = 64                    // the most batches of a queue that are answered at shutdown
+	drainRounds = 128                   // the most batches that are answered at shutdown
 	errorPause  = 10 * time.Millisecond // after the system refused to wait or to receive: it may be short of memory
+
+	// A worker keeps its place in Go's scheduler while it waits in the kernel. And if all places were in use, it would wait up to 20 ms for one. So Start adds places.
+	placesPerCore = 4 // at most, for workers. Few servers have more busy addresses, and each place can make the garbage collector use one more thread
+	sparePlaces   = 3 // for a reload, a change of health and its merging at the same time
 )
 
 // Start runs the workers until stop is called. stop returns when they have answered the queries that have already arrived.
@@ -69,12 +78,14 @@ func Start(workers []*Worker) (stop func() error, err error) {
 	if err != nil {
 		return nil, err
 	}
-	release, fd := reserve(len(workers)), int(ended.Fd())
+	release, fd := parallel.Reserve(min(len(workers), placesPerCore*parallel.Cores())+sparePlaces), int(ended.Fd())
+	var stopping atomic.Bool
 	var running sync.WaitGroup
 	for _, w := range workers {
-		running.Go(func() { w.run(fd) })
+		running.Go(func() { w.run(&stopping, fd) })
 	}
 	return func() error {
+		stopping.Store(true)
 		err := end.Close()
 		running.Wait()
 		release()
@@ -82,33 +93,22 @@ func Start(workers []*Worker) (stop func() error, err error) {
 	}, nil
 }
 
-// run answers queries until the other side of the pipe end is closed.
+// run answers queries until stopping is set. Then the descriptor end is readable.
 //
 // A worker waits in the kernel, and not in Go's network poller. The poller needs several system calls and often a second thread for each time that it wakes a goroutine.
-// At 10,000 queries a second, that is half of the time for a query.
-func (w *Worker) run(end int) {
-	fds := []unix.PollFd{{Fd: int32(end), Events: unix.POLLIN}}
-	for _, q := range w.Queues {
-		fds = append(fds, unix.PollFd{Fd: int32(q.FD()), Events: unix.POLLIN})
-	}
-	timeout := -1 // milliseconds
+func (w *Worker) run(stopping *atomic.Bool, end int) {
+	longWait := time.Duration(-1)
 	if w.BeatEvery > 0 {
-		timeout = int(max(w.BeatEvery.Milliseconds()/2, 1))
+		longWait = max(w.BeatEvery/2, time.Millisecond)
 	}
 	var thread thread
 	defer thread.leave()
-	for lastBeat := time.Now(); fds[0].Revents == 0; {
-		if _, err := unix.Poll(fds, timeout); err != nil && err != unix.EINTR {
-			time.Sleep(errorPause)
-		}
-		now := time.Now()
-		for i, fd := range fds[1:] {
-			if fd.Revents == 0 {
-				continue
-			}
-			if _, err := w.serve(i, now); err != nil {
-				time.Sleep(errorPause)
-			}
+	for busy, lastBeat := false, time.Now(); !stopping.Load(); {
+		var now time.Time
+		if busy || Wait(longWait, w.Queue.FD(), end) {
+			busy, now = w.serve()
+		} else {
+			now = time.Now()
 		}
 		if w.BeatEvery > 0 && now.Sub(lastBeat) >= w.BeatEvery {
 			lastBeat = now
@@ -116,45 +116,30 @@ func (w *Worker) run(end int) {
 		}
 		thread.rest(now)
 	}
-	for i := range w.Queues {
-		for range drainRounds {
-			if n, _ := w.serve(i, time.Now()); n == 0 {
-				break
-			}
-		}
+	for i := 0; i < drainRounds && Wait(0, w.Queue.FD(), -1); i++ {
+		w.serve()
 	}
 }
 
-// serve answers one batch of a queue, and returns its size.
-func (w *Worker) serve(queue int, now time.Time) (int, error) {
-	batch, err := w.Queues[queue].Receive()
-	if len(batch) > 0 {
-		w.Answer(queue, batch, now)
+// serve answers one batch. It returns false if there was none.
+func (w *Worker) serve() (busy bool, now time.Time) {
+	batch, err := w.Queue.Receive()
+	if now = time.Now(); len(batch) > 0 {
+		w.Answer(batch, now)
+	} else if err != nil {
+		time.Sleep(errorPause)
 	}
-	return len(batch), err
+	return len(batch) > 0, now
 }
 
-var (
-	reserving sync.Mutex
-	reserved  int // what reserve has added to GOMAXPROCS
-)
-
-// reserve adds n to GOMAXPROCS until release is called. A worker keeps its place in Go's scheduler while it waits in the kernel. Without more places, other goroutines
-// would wait for it. And a worker would wait up to 20 ms for a goroutine that computes.
-func reserve(n int) (release func()) {
-	add := func(n int) {
-		reserving.Lock()
-		defer reserving.Unlock()
-		reserved += n
-		runtime.GOMAXPROCS(runtime.GOMAXPROCS(0) + n)
+// Wait tells if the descriptor fd is readable. It waits until fd or other is, at most for timeout. other and timeout can be negative, for none.
+func Wait(timeout time.Duration, fd, other int) bool {
+	fds, milliseconds := [...]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}, {Fd: int32(other), Events: unix.POLLIN}}, -1
+	if timeout >= 0 {
+		milliseconds = int(timeout.Milliseconds())
 	}
-	add(n)
-	return func() { add(-n) }
-}
-
-// Cores returns how many cores the process may use.
-func Cores() int {
-	reserving.Lock()
-	defer reserving.Unlock()
-	return max(runtime.GOMAXPROCS(0)-reserved, 1)
+	if _, err := unix.Poll(fds[:], milliseconds); err != nil && err != unix.EINTR {
+		time.Sleep(errorPause)
+	}
+	return fds[0].Revents != 0
 }

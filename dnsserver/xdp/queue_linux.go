@@ -146,6 +146,9 @@ func (q *queue) Backlog() float64 { return float64(q.rx.waiting()) / frames }
 
 // Receive implements udp.Queue.
 func (q *queue) Receive() ([]udp.Packet, error) {
+	if q.rx.waiting() == 0 || q.fill.flags.Load()&unix.XDP_RING_NEED_WAKEUP != 0 { // this also wakes a device that had no frames
+		udp.Wait(udp.ShortWait, q.fd, -1)
+	}
 	q.received = min(q.rx.waiting(), udp.BatchSize)
 	for i := range q.received {
 		place, p := q.rx.take(), &q.packets[i]
