@@ -36,6 +36,7 @@ type Keeper struct {
 	view     *view.View              // the view of the current snapshot; owned by Run
 	lag      *stopwatch              // owned by Run
 	rested   time.Time               // when Run has rested enough after its builds; owned by Run
+	mergeAt  time.Time               // the earliest time for the next merge; owned by Run
 	merging  chan merged             // what Run merges beside its other work; nil if nothing; owned by Run
 }
 
@@ -51,6 +52,7 @@ const (
 	restShare   = 4
 	restLater   = restShare * time.Second
 	longestRest = time.Second
+	mergeShare  = 100 // merges take one part of so many of a processor. But none waits longer than longestRest
 )
 
 // maxChanges is how many lines about changes of one region the log has in a minute. An outage has fewer. But an agent can change its state 20 times a second. It must not
@@ -123,7 +125,7 @@ func (k *Keeper) Run(ctx context.Context) {
 			return
 		case r := <-k.reloads:
 			if r.rankings == nil {
-				k.follow()
+				k.follow(ctx)
 			} else {
 				k.rebuild(r.rankings, "reload")
 			}
@@ -133,17 +135,18 @@ func (k *Keeper) Run(ctx context.Context) {
 				changed, rested = nil, time.After(rest)
 				continue
 			}
-			k.follow()
+			k.follow(ctx)
 		case <-rested:
 			changed, rested = k.mesh.Changed(), nil
-			k.follow()
+			k.follow(ctx)
 		case m := <-k.merging:
 			k.merging = nil
 			k.rested = restUntil(k.rested, m.began, time.Now())
+			k.mergeAt = time.Now().Add(min(mergeShare*time.Since(m.began), longestRest))
 			if k.Snapshot() == m.of {
 				k.snapshot.Store(m.result)
 			} else {
-				k.merge(m.result)
+				k.merge(ctx, m.result)
 			}
 		case <-k.lag.timer.C:
 			k.lag.due(k.Snapshot(), time.Now())
@@ -152,23 +155,29 @@ func (k *Keeper) Run(ctx context.Context) {
 }
 
 // follow builds a snapshot for the newest view, and adds to the time for which Run rests after it.
-func (k *Keeper) follow() {
+func (k *Keeper) follow(ctx context.Context) {
 	began := time.Now()
 	k.rebuild(k.Snapshot().Rankings, "mesh")
 	k.rested = restUntil(k.rested, began, time.Now())
-	k.merge(nil)
+	k.merge(ctx, nil)
 }
 
 // merge begins to merge the snapshot in use, unless Run merges already. This only lets resolvers use the answers for larger networks, and takes much longer than a build. So the next
 // change does not wait for it.
-func (k *Keeper) merge(known *Snapshot) {
+func (k *Keeper) merge(ctx context.Context, known *Snapshot) {
 	if k.merging != nil {
 		return
 	}
-	s, done := k.Snapshot(), make(chan merged, 1)
+	wait, done := time.Until(k.mergeAt), make(chan merged, 1)
 	k.merging = done
 	go func() {
-		began := time.Now()
+		if wait > 0 {
+			select {
+			case <-time.After(wait):
+			case <-ctx.Done():
+			}
+		}
+		s, began := k.Snapshot(), time.Now()
 		done <- merged{s, s.Merge(known), began}
 	}()
 }

@@ -7,13 +7,14 @@ import (
 	"runtime/metrics"
 )
 
-// By default, Go lets garbage grow until it is as large as the data in use. A director makes little garbage, except during a reload. So it can save that memory.
+// By default, Go lets garbage grow until it is as large as the data in use. A director makes little garbage, except during a reload. So it can save that memory. Only data with
+// pointers takes time in a collection. Zones have many pointers, and geographic data has almost none.
 const (
-	mostGarbage  = 144 << 20 // bytes
-	leastPercent = 20        // of the data in use. With less, collections would take most of the time of a reload
+	leastGarbage, mostGarbage = 40 << 20, 144 << 20 // bytes. Between them, the limit is the size of the data with pointers
+	leastPercent              = 15                  // of the data in use. With less, collections would take most of the time of a reload
 )
 
-// limitGarbage keeps the garbage of this process below mostGarbage, unless the operator has set GOGC. It adapts the limit after each collection.
+// limitGarbage limits the garbage of this process, unless the operator has set GOGC. It adapts the limit after each collection.
 func limitGarbage() {
 	if os.Getenv("GOGC") == "" {
 		adaptGarbage(100)
@@ -21,9 +22,10 @@ func limitGarbage() {
 }
 
 func adaptGarbage(before int) {
-	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
-	metrics.Read(live)
-	percent := int(max(100*mostGarbage/max(live[0].Value.Uint64(), mostGarbage), leastPercent))
+	sizes := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/heap:bytes"}}
+	metrics.Read(sizes)
+	garbage := min(max(sizes[1].Value.Uint64(), leastGarbage), mostGarbage)
+	percent := int(max(100*garbage/max(sizes[0].Value.Uint64(), garbage), leastPercent))
 	if percent != before {
 		debug.SetGCPercent(percent)
 	}

@@ -35,6 +35,7 @@ var serverCore, loadCore int
 var programsDir string
 
 func TestMain(m *testing.M) {
+	runEchoIfAsked()
 	var allowed unix.CPUSet
 	err := unix.SchedGetaffinity(0, &allowed)
 	if err == nil {

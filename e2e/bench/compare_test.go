@@ -118,7 +118,7 @@ func TestSockets(t *testing.T) {
 
 func TestXDP(t *testing.T) {
 	measuring(t, gdnsd, knot)
-	w, kinds := newCable(t), []kind{echo, gdnsd, nearcast, nearcast.withXDP()}
+	w, kinds := newCable(t), []kind{echo, gdnsd, nearcast, goEcho.withXDP(), nearcast.withXDP()}
 	if s := w.prepare(t, knot.withXDP(), newJob(t)); s.starts(t, plain()[0]) {
 		s.stop(t)
 		kinds = append(kinds, s.kind)

@@ -145,6 +145,9 @@ const question = "\x03www\x03geo\x07example\x00\x00\x01\x00\x01"
 // plainQuery has no EDNS.
 const plainQuery = "\x00\x00\x00\x00\x00\x01\x00\x00\x00\x00\x00\x00" + question
 
+// record is an A record, without the last octet of its address.
+const record = "\xc0\x0c\x00\x01\x00\x01\x00\x00\x00\x3c\x00\x04\xc0\x00\x02"
+
 func plain() []query { return []query{{packet: []byte(plainQuery)}} }
 
 // withOption returns a query with one EDNS option.
@@ -157,8 +160,7 @@ func withOption(code byte, data ...byte) []byte {
 // isRight tells if a reply has the question, and one A record with the right region. If the query has a client subnet, the reply must repeat it.
 func (q *query) isRight(reply []byte) bool {
 	const (
-		head   = "\x84\x00\x00\x01\x00\x01"                                     // QR, AA and no error; one question, one answer
-		record = "\xc0\x0c\x00\x01\x00\x01\x00\x00\x00\x3c\x00\x04\xc0\x00\x02" // up to the last octet of the address
+		head   = "\x84\x00\x00\x01\x00\x01" // QR, AA and no error; one question, one answer
 		at     = len(plainQuery) + len(record)
 		subnet = 11 // octets of the option, which all servers put last
 	)

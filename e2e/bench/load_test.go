@@ -20,6 +20,7 @@ type stream struct {
 	window  int                    // it keeps so many queries open. Or:
 	rate    int                    // it sends so many in a second, and measures the time of each reply
 	source  func(n int) netip.Addr // of the n-th call that sends; nil: the system chooses
+	sleeps  bool                   // between its queries, so that the server can use its core
 	deaf    bool                   // it reads no replies, and sends only full batches
 
 	fd          int
@@ -60,7 +61,7 @@ type inbox struct {
 	}
 }
 
-// run runs streams for some time, on one goroutine that never sleeps. Then it waits for the last replies.
+// run runs streams for some time, on one goroutine. Then it waits for the last replies.
 func (w *wire) run(t *testing.T, to netip.AddrPort, length time.Duration, streams ...*stream) {
 	t.Helper()
 	for _, s := range streams {
@@ -70,8 +71,14 @@ func (w *wire) run(t *testing.T, to netip.AddrPort, length time.Duration, stream
 	began := time.Now()
 	for now := began; now.Sub(began) < length; now = time.Now() {
 		for _, s := range streams {
-			s.receive(now)
-			s.send(t, s.due(now.Sub(began), now))
+			n := s.due(now.Sub(began), now)
+			if n > 0 || s.rate == 0 {
+				s.receive(now)
+			}
+			s.send(t, n)
+		}
+		if s := streams[0]; s.sleeps && s.due(time.Since(began), now) <= 0 {
+			_ = unix.Nanosleep(&unix.Timespec{Nsec: 30_000}, nil) // the kernel adds 50 µs. A signal ends it sooner
 		}
 	}
 	for end := time.Now().Add(lateTime); time.Now().Before(end) && slices.ContainsFunc(streams, func(s *stream) bool { return !s.deaf && s.lost() > s.given }); {
@@ -129,7 +136,11 @@ func (s *stream) send(t *testing.T, n int) {
 	if s.source != nil {
 		control = unix.PktInfo4(&unix.Inet4Pktinfo{Spec_dst: s.source(s.calls).As4()})
 	}
-	s.out = s.out[:0]
+	if s.deaf && s.out != nil { // the same queries again, because a flood needs all the time
+		s.sent, n = s.sent+n, 0
+	} else {
+		s.out = s.out[:0]
+	}
 	now := time.Now().UnixNano()
 	for range n {
 		q, id := &s.queries[s.sent%len(s.queries)], uint16(s.sent)

@@ -3,6 +3,7 @@
 package bench
 
 import (
+	"fmt"
 	"net"
 	"net/netip"
 	"os"
@@ -56,6 +57,7 @@ type kind struct {
 
 var (
 	echo     = kind{name: "C echo", command: []string{"{programs}/echo", "{host}", "{port}"}, echo: true}
+	goEcho   = kind{name: "Go echo", command: []string{"{test}", echoArgument, "{host}:{port}"}, echo: true}
 	nearcast = kind{name: "nearcast", files: "nearcast/", command: []string{"{programs}/nearcast", "serve"}}
 	gdnsd    = kind{name: "gdnsd", files: "gdnsd/", command: []string{"gdnsd", "-c", ".", "start"}}
 	knot     = kind{name: "Knot DNS", files: "knot/", command: []string{"knotd", "-c", "knot.conf"}}
@@ -80,7 +82,7 @@ type server struct {
 	kind
 	settings
 	wire    *wire
-	cores   string // as taskset reads them
+	cores   int // 1, or 2 with the core of the load
 	process *lab.Process
 	pid     int
 	start   time.Duration // until its first right answer
@@ -90,7 +92,7 @@ type server struct {
 // prepare writes the files of a server. changes can change its settings.
 func (w *wire) prepare(t *testing.T, k kind, j *job, changes ...func(*settings)) *server {
 	t.Helper()
-	s := &server{kind: k, wire: w, cores: strconv.Itoa(serverCore), settings: settings{
+	s := &server{kind: k, wire: w, cores: 1, settings: settings{
 		Addr: netip.AddrPortFrom(w.to, freePort(t)), Admin: netip.AddrPortFrom(loopback.to, freePort(t)), Client: w.from, Database: j.database, Regions: regions, Rules: rules,
 	}}
 	var err error
@@ -142,9 +144,14 @@ func (s *server) run(t *testing.T, first query) *server {
 
 func (s *server) starts(t *testing.T, first query) bool {
 	t.Helper()
-	args := []string{"taskset", "--cpu-list", s.cores}
+	test, err := os.Executable()
+	must(t, err)
+	args := []string{"taskset", "--cpu-list", strconv.Itoa(serverCore)}
+	if s.cores > 1 {
+		args[2] += fmt.Sprint(",", loadCore)
+	}
 	for _, arg := range s.command {
-		args = append(args, strings.NewReplacer("{programs}", programs(t), "{host}", s.Addr.Addr().String(), "{port}", strconv.Itoa(int(s.Addr.Port()))).Replace(arg))
+		args = append(args, strings.NewReplacer("{programs}", programs(t), "{test}", test, "{host}", s.Addr.Addr().String(), "{port}", strconv.Itoa(int(s.Addr.Port()))).Replace(arg))
 	}
 	cmd := exec.Command(args[0], args[1:]...)
 	if s.wire.server != nil {

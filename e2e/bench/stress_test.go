@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -20,8 +21,6 @@ import (
 	"time"
 
 	"github.com/miekg/dns"
-
-	"github.com/nearcast/nearcast/e2e/lab"
 )
 
 // metric returns the value of a metric of nearcast, 0 if it has none.
@@ -68,11 +67,16 @@ func (s *server) flap(t *testing.T) (stop func() int) {
 	return func() int { close(end); running.Wait(); return changes }
 }
 
-// TestDisturbed measures the replies of nearcast while it has other work on the same core.
+// TestDisturbed measures the replies of nearcast while it has other work.
 func TestDisturbed(t *testing.T) {
 	measuring(t)
-	const length = 5 * time.Second
 	j := newJob(t)
+	head := []string{"cores", "what happens in 5 s", "garbage collections", "p99, µs", "× p99 of nothing", "the longest wait, ms", "peak memory, MB"}
+	publish(t, "disturbed", slices.Concat([][]string{head}, disturb(t, j, 1), disturb(t, j, 2)))
+}
+
+func disturb(t *testing.T, j *job, cores int) (rows [][]string) {
+	const length = 5 * time.Second
 	queries := j.withSubnets()
 	for i, q := range queries {
 		if q.region == 3 { // it is drained half of the time
@@ -86,7 +90,8 @@ func TestDisturbed(t *testing.T) {
 	must(t, os.Chmod(filepath.Join(s.Dir, "mesh.key"), 0o600))
 	must(t, exec.Command("cp", j.database, s.Database).Run())
 	s.addZones(t, 1)
-	s.run(t, queries[0])
+	s.cores = cores
+	defer s.run(t, queries[0]).stop(t)
 	serial := 1
 	cases := []struct {
 		name                     string
@@ -95,11 +100,11 @@ func TestDisturbed(t *testing.T) {
 		p99, longest, collection figure
 	}{
 		{name: "nothing", begin: func() {}},
-		{name: "a zone changes, and ten changes of a region each second", flaps: true, begin: func() { serial++; s.writeZone(t, 0, serial) }},
-		{name: "the city database changes, and ten changes of a region each second", flaps: true, begin: func() { must(t, os.Chtimes(s.Database, time.Now(), time.Now())) }},
+		{name: "a new zone, 50 changes of health", flaps: true, begin: func() { serial++; s.writeZone(t, 0, serial) }},
+		{name: "a new city database, 50 changes of health", flaps: true, begin: func() { must(t, os.Chtimes(s.Database, time.Now(), time.Now())) }},
 	}
 	const reloads, collections = `nearcast_reloads_total{result="applied"}`, "go_gc_duration_seconds_count"
-	for range *rounds {
+	for range min(*rounds, 5) {
 		for i := range cases {
 			c := &cases[i]
 			s.settle(t)
@@ -108,7 +113,7 @@ func TestDisturbed(t *testing.T) {
 			if c.begin(); c.flaps {
 				stop = s.flap(t)
 			}
-			l := s.paced(t, length, queries)
+			l := s.measure(t, length, &stream{queries: queries, rate: lowRate, sleeps: cores > 1})
 			if changes := stop(); c.flaps && (changes < 45 || s.metric(t, reloads) == reloaded) {
 				t.Errorf("%s: only %d changes and %v reloads during the measurement", c.name, changes, s.metric(t, reloads)-reloaded)
 			}
@@ -117,12 +122,11 @@ func TestDisturbed(t *testing.T) {
 			c.collection.add(s.metric(t, collections) - collected)
 		}
 	}
-	rows := [][]string{{"what happens in 5 s", "garbage collections", "p99, µs", "× p99 of nothing", "the longest wait, ms"}}
 	for _, c := range cases {
-		rows = append(rows, []string{c.name, c.collection.text(0), c.p99.text(0), c.p99.over(cases[0].p99).text(1), c.longest.text(1)})
+		rows = append(rows, []string{strconv.Itoa(cores), c.name, c.collection.text(0), c.p99.text(0), c.p99.over(cases[0].p99).text(1), c.longest.text(1)})
 	}
-	publish(t, "disturbed", rows)
-	lab.Publish(t, page, map[string]string{"peak": fmt.Sprintf("The peak of memory in all these rounds was %.0f MB.\n", s.peak(t))}, *update)
+	rows[len(rows)-1] = append(rows[len(rows)-1], fmt.Sprintf("%.0f", s.peak(t)))
+	return rows
 }
 
 // from returns sources in different networks of loopback, 127.first.0.1 and the following ones.
@@ -139,11 +143,11 @@ func TestOverload(t *testing.T) {
 	const length, inTime, resolvers = 10 * time.Second, 100 * time.Millisecond, 50
 	j := newJob(t)
 	queries := j.withSubnets()
-	var most, times, known, cookie, tcp, unknown figure
+	var most, times, during, known, cookie, tcp, unknown figure
 	for range min(*rounds, 3) {
 		s := loopback.prepare(t, nearcast, j).run(t, queries[0])
 		s.settle(t)
-		capacity := s.busy(t, time.Second, queries).rate
+		capacity := s.measure(t, time.Second, &stream{queries: queries, window: 2 * batch, source: from(64, 16_000)}).rate
 		s.measure(t, 4*time.Second, &stream{queries: queries, rate: 1000, source: from(1, resolvers)})
 		var cookies []query
 		for i := range resolvers {
@@ -151,14 +155,17 @@ func TestOverload(t *testing.T) {
 			cookies = append(cookies, query{packet: withOption(dns.EDNS0COOKIE, reply[len(reply)-24:]...)})
 		}
 		streams := []*stream{
-			{queries: queries, rate: int(3.02 * capacity), source: from(128, 32_000), deaf: true},
+			{queries: queries, rate: int(3.05 * capacity), source: from(128, 32_000), deaf: true},
 			{queries: queries, rate: 1000, source: from(1, resolvers)},
 			{queries: cookies, rate: 1000, source: from(2, resolvers)},
 			{queries: queries, rate: 1000, source: from(10, 10_000)},
 		}
 		overTCP := make(chan float64)
 		go func() { overTCP <- s.askOverTCP(length, inTime) }()
+		const replies = `nearcast_dns_queries_total{rcode="NOERROR",zone="geo.example."}`
+		before := s.metric(t, replies)
 		s.measure(t, length, streams...)
+		during.add((s.metric(t, replies) - before) / length.Seconds() / capacity * 100)
 		most.add(capacity / 1000)
 		times.add(float64(streams[0].sent) / length.Seconds() / capacity)
 		known.add(100 * streams[1].within(inTime))
@@ -171,6 +178,7 @@ func TestOverload(t *testing.T) {
 		{"", "median (lowest–highest)"},
 		{"what one core answers, in 1,000 queries a second", most.text(0)},
 		{"the flood, as a multiple of that", times.text(2)},
+		{"replies during the flood, % of that", during.text(0)},
 		{"answered within 100 ms: known resolvers, %", known.text(1)},
 		{"valid cookies, %", cookie.text(1)},
 		{"TCP, with a new connection for each query, %", tcp.text(1)},

@@ -63,7 +63,7 @@ func TestManyZones(t *testing.T) {
 	s := loopback.prepare(t, nearcast, j)
 	s.addZones(t, manyZones)
 	rows, changed := [][]string{{"cores", "start, s", "peak memory, MiB", "with a reload, MiB", "reload, s"}}, 0
-	for n, cores := range []string{s.cores, fmt.Sprintf("%d,%d", serverCore, loadCore)} {
+	for _, cores := range []int{1, 2} {
 		var start, peak, later, reload figure
 		for range min(*rounds, 3) {
 			s.cores = cores
@@ -81,7 +81,7 @@ func TestManyZones(t *testing.T) {
 			s.stop(t)
 			changed++
 		}
-		rows = append(rows, []string{fmt.Sprint(n + 1), start.text(1), peak.text(0), later.text(0), reload.text(1)})
+		rows = append(rows, []string{fmt.Sprint(cores), start.text(1), peak.text(0), later.text(0), reload.text(1)})
 	}
 	publish(t, "zones", rows)
 }
