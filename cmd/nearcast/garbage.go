@@ -10,7 +10,7 @@ import (
 // By default, Go lets garbage grow until it is as large as the data in use. A director makes little garbage, except during a reload. So it can save that memory. Only data with
 // pointers takes time in a collection. Zones have many pointers, and geographic data has almost none.
 const (
-	leastGarbage, mostGarbage = 40 << 20, 144 << 20 // bytes. Between them, the limit is the size of the data with pointers
+	leastGarbage, mostGarbage = 32 << 20, 144 << 20 // bytes. Between them, the limit is the size of the data with pointers
 	leastPercent              = 15                  // of the data in use. With less, collections would take most of the time of a reload
 )
 

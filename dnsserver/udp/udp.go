@@ -69,7 +69,7 @@ const (
 
 	// A worker keeps its place in Go's scheduler while it waits in the kernel. And if all places were in use, it would wait up to 20 ms for one. So Start adds places.
 	placesPerCore = 4 // at most, for workers. Few servers have more busy addresses, and each place can make the garbage collector use one more thread
-	sparePlaces   = 3 // for a reload, a change of health and its merging at the same time
+	sparePlaces   = 1 // so that a change of health can run beside a reload
 )
 
 // Start runs the workers until stop is called. stop returns when they have answered the queries that have already arrived.

@@ -67,16 +67,25 @@ func (s *server) flap(t *testing.T) (stop func() int) {
 	return func() int { close(end); running.Wait(); return changes }
 }
 
+const disturbedTime = 5 * time.Second
+
 // TestDisturbed measures the replies of nearcast while it has other work.
 func TestDisturbed(t *testing.T) {
 	measuring(t)
 	j := newJob(t)
 	head := []string{"cores", "what happens in 5 s", "garbage collections", "p99, µs", "× p99 of nothing", "the longest wait, ms", "peak memory, MB"}
-	publish(t, "disturbed", slices.Concat([][]string{head}, disturb(t, j, 1), disturb(t, j, 2)))
+	var p99, longest figure // what the machine itself does to a server
+	floor := loopback.prepare(t, echo, j).run(t, plain()[0])
+	for range min(*rounds, 5) {
+		l := floor.paced(t, disturbedTime, plain())
+		p99.add(micros(l.wait(0.99)))
+		longest.add(micros(l.wait(1)) / 1000)
+	}
+	floor.stop(t)
+	publish(t, "disturbed", slices.Concat([][]string{head, {"1", "nothing, in the C echo", "", p99.text(0), "", longest.text(1)}}, disturb(t, j, 1), disturb(t, j, 2)))
 }
 
 func disturb(t *testing.T, j *job, cores int) (rows [][]string) {
-	const length = 5 * time.Second
 	queries := j.withSubnets()
 	for i, q := range queries {
 		if q.region == 3 { // it is drained half of the time
@@ -113,7 +122,7 @@ func disturb(t *testing.T, j *job, cores int) (rows [][]string) {
 			if c.begin(); c.flaps {
 				stop = s.flap(t)
 			}
-			l := s.measure(t, length, &stream{queries: queries, rate: lowRate, sleeps: cores > 1})
+			l := s.measure(t, disturbedTime, &stream{queries: queries, rate: lowRate, sleeps: cores > 1})
 			if changes := stop(); c.flaps && (changes < 45 || s.metric(t, reloads) == reloaded) {
 				t.Errorf("%s: only %d changes and %v reloads during the measurement", c.name, changes, s.metric(t, reloads)-reloaded)
 			}
