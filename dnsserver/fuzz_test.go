@@ -17,17 +17,7 @@ import (
 // were written. Each reply must match its query and stay within the limit. A truncated reply must not look like a complete one.
 func FuzzAnswer(f *testing.F) {
 	s := build(f, services(), table())
-	for _, query := range []string{
-		"ns1 A", "WwW AAAA +do", "gone A +edns", "x.child A +do", "x.safe DS", "safe DS", "alias3 A", "loop TXT", "x.wild MX +rd +cd",
-		"both A +ecs=203.0.113.0/24", "one A +ecs=2001:db8::/56", "one A +ecs=10.0.0.0/8", "cdn ANY +edns=700", "hop TXT", "down A +edns",
-		"big TXT +edns=4096", "middle TXT +edns=600", "x.wide A +edns", "x.broad A", "a.b.moved A", "a.round A", "in DS", "hosts MX +edns=700", "provided MX", "x.elsewhere A", "x.glued A", "vast MX", "@ SOA +version=1", "@ AXFR", "x.apps A", ". NS", "hops A +ecs=1.2.3.0/24",
-		"dual HTTPS +do", "both HTTPS +ecs=203.0.113.0/24", "ns1 A +nsid +cookie=0102030405060708", "mail A +padding=9 +keepalive", "id.server. TXT +class=3", "_explain.both TXT",
-	} {
-		f.Add(ask(f, query), []byte{198, 51, 100, 7})
-	}
-	for _, c := range readCorpus(f, "testdata/answer.corpus", 2) {
-		f.Add(c[0], c[1])
-	}
+	addQueries(f)
 	f.Fuzz(func(t *testing.T, q, from []byte) {
 		source, ok := netip.AddrFromSlice(from)
 		if !ok {
@@ -55,6 +45,21 @@ func FuzzAnswer(f *testing.F) {
 			}
 		}
 	})
+}
+
+// addQueries adds queries, each with a source.
+func addQueries(f *testing.F) {
+	for _, query := range []string{
+		"ns1 A", "WwW AAAA +do", "gone A +edns", "x.child A +do", "x.safe DS", "safe DS", "alias3 A", "loop TXT", "x.wild MX +rd +cd",
+		"both A +ecs=203.0.113.0/24", "one A +ecs=2001:db8::/56", "one A +ecs=10.0.0.0/8", "cdn ANY +edns=700", "hop TXT", "down A +edns",
+		"big TXT +edns=4096", "middle TXT +edns=600", "x.wide A +edns", "x.broad A", "a.b.moved A", "a.round A", "in DS", "hosts MX +edns=700", "provided MX", "x.elsewhere A", "x.glued A", "vast MX", "@ SOA +version=1", "@ AXFR", "x.apps A", ". NS", "hops A +ecs=1.2.3.0/24",
+		"dual HTTPS +do", "both HTTPS +ecs=203.0.113.0/24", "ns1 A +nsid +cookie=0102030405060708", "mail A +padding=9 +keepalive", "id.server. TXT +class=3", "_explain.both TXT",
+	} {
+		f.Add(ask(f, query), []byte{198, 51, 100, 7})
+	}
+	for _, c := range readCorpus(f, "testdata/answer.corpus", 2) {
+		f.Add(c[0], c[1])
+	}
 }
 
 // FuzzSigned sends signed messages, requests for transfers, and NOTIFY. All replies must match the query and stay

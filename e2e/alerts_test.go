@@ -179,6 +179,8 @@ func TestAlerts(t *testing.T) {
 			"NearcastSignaturesExpire", "zone=geo.", "The signatures of the zone geo. end in 2h 0m 0s"},
 		{"no primary confirms a zone", map[string]string{`ns1 nearcast_zone_expires_seconds{zone="geo."}`: "7200"}, "NearcastZoneExpires", "zone=geo.",
 			"No primary confirms the zone geo., and its copy expires in 2h 0m 0s"},
+		{"a director is flooded", map[string]string{`ns1 nearcast_dns_dropped_total{cause="overload"}`: "0+1000x480"}, "NearcastDirectorFlooded", "cause=overload instance=ns1",
+			"ns1 gets more queries than it can answer"},
 		{"a director does not get new versions of a zone", map[string]string{`ns1 nearcast_zone_serial{zone="geo."}`: "8"}, "NearcastZoneOld", "instance=ns2 zone=geo.", "ns2 has an old version of the zone geo."},
 
 		{name: "a region fails for a moment", changes: moment},

@@ -61,7 +61,7 @@ func comparePeers(t *testing.T, signed bool) {
 		config += fmt.Sprintf("  - name: %s\n    file: %s\n", zone, zoneFile(zone))
 	}
 	ports := freePorts(t, 2)
-	config = fmt.Sprintf("listen: {dns: [127.0.0.1:%d], admin: 127.0.0.1:%d}\nzones:\n%s", ports[0], ports[1], config)
+	config = fmt.Sprintf("listen: {dns: [127.0.0.1:%d], admin: 127.0.0.1:%d}\ndns: {rate_limit: {responses_per_second: 0}}\nzones:\n%s", ports[0], ports[1], config)
 	if err := os.WriteFile(filepath.Join(dir, "nearcast.yaml"), []byte(config), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -88,6 +88,7 @@ func comparePeers(t *testing.T, signed bool) {
 		}
 	}
 	ours := askAll(t, "nearcast", ports[0], cases)
+	t.Run("AF_XDP", func(t *testing.T) { compareXDP(t, filepath.Join(dir, "nearcast.yaml"), cases, ours) })
 	theirs := make([][]reply, len(others))
 	for i, p := range others {
 		theirs[i] = askAll(t, p.name, p.port, cases)

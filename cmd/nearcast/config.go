@@ -58,7 +58,7 @@ type Listen struct {
 	DNS []string `mapstructure:"dns"`
 	// Addresses for DNS over TLS (RFC 7858), each "address:port". The usual port is 853. Optional. Needs dns.tls.
 	TLS []string `mapstructure:"tls"`
-	// Network devices, such as eth0, from which the director takes queries over UDP directly (AF_XDP). It then answers about twice as many. But these queries do not pass the machine's
+	// Network devices, such as eth0, from which the director takes queries over UDP directly (AF_XDP). Then each query takes less processor time. But these queries do not pass the machine's
 	// firewall. If a device cannot be used, the director warns and uses sockets. docs/OPERATING.md explains it. Optional.
 	XDP []string `mapstructure:"xdp"`
 	// The address for the API and the metrics, "address:port". Optional, default 127.0.0.1:8053. docs/API.md says how Prometheus on another host can

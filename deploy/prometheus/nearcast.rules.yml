@@ -265,6 +265,15 @@ groups:
           description: "If a region fails, its users still go there. Ask the person who gave the order, and run 'nearcast unfreeze'."
           runbook_url: https://github.com/nearcast/nearcast/blob/main/docs/OPERATING.md#nearcastfrozen
 
+      - alert: NearcastDirectorFlooded
+        expr: rate(nearcast_dns_dropped_total{cause="overload"}[2m]) > 0
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} gets more queries than it can answer"
+          description: "Known resolvers still get answers. Others must ask again, or ask another director. If this is no attack, add cores or directors."
+          runbook_url: https://github.com/nearcast/nearcast/blob/main/docs/OPERATING.md#nearcastdirectorflooded
+
       - alert: NearcastZoneOld
         expr: |
           nearcast_zone_serial < on (job, zone) group_left () max by (job, zone) (nearcast_zone_serial)

@@ -11,20 +11,36 @@ import (
 	"github.com/nearcast/nearcast/e2e/lab"
 )
 
-// The short form checks the replies under load, and measures no time.
+// The short form checks the replies under load, and that they need no memory. It measures no time.
 func TestShort(t *testing.T) {
 	const length = 200 * time.Millisecond
 	j := newJob(t)
 	queries := j.withSubnets()
-	for _, k := range []kind{echo, nearcast} {
-		s := loopback.prepare(t, k, j).run(t, firstQuery(k, queries))
-		s.busy(t, length, queries)
+	check := func(t *testing.T, w *wire, k kind) {
+		s := w.prepare(t, k, j).run(t, firstQuery(k, queries))
 		s.busy(t, length, plain())
-		s.paced(t, length, queries)
-		if wrong := (query{queries[0].packet, 9 - queries[0].region}); !k.echo && wrong.isRight(s.ask(t, wrong.packet, time.Minute)) {
+		if s.paced(t, length, queries); k.echo {
+			return
+		}
+		if wrong := (query{queries[0].packet, 9 - queries[0].region}); wrong.isRight(s.ask(t, wrong.packet, time.Minute)) {
 			t.Error("the load accepts a wrong region")
 		}
+		const allocations, least = "go_memstats_mallocs_total", 400_000
+		s.metric(t, allocations) // the first request needs more
+		before, replies := s.metric(t, allocations), 0.0
+		for replies < least {
+			replies += s.busy(t, length, queries).rate * length.Seconds()
+		}
+		// The requests for the metric make up to 9,000. The tests of dnsserver look closer.
+		if n := s.metric(t, allocations) - before; n == 0 || n > replies/10 {
+			t.Errorf("%.0f allocations during %.0f replies", n, replies)
+		} else {
+			t.Logf("%.0f allocations during %.0f replies", n, replies)
+		}
 	}
+	t.Run("C echo", func(t *testing.T) { check(t, loopback, echo) })
+	t.Run("sockets", func(t *testing.T) { check(t, loopback, nearcast) })
+	t.Run("AF_XDP", func(t *testing.T) { check(t, newCable(t), nearcast.withXDP()) })
 }
 
 func firstQuery(k kind, queries []query) query {

@@ -3,9 +3,11 @@
 package bench
 
 import (
+	"context"
 	"encoding/base64"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"net/netip"
 	"os"
@@ -26,7 +28,11 @@ import (
 // metric returns the value of a metric of nearcast, 0 if it has none.
 func (s *server) metric(t *testing.T, name string) float64 {
 	t.Helper()
-	r, err := http.Get(fmt.Sprintf("http://%s/metrics", s.Admin))
+	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
+	if n := s.wire.server; n != nil {
+		client.Transport = &http.Transport{DisableKeepAlives: true, DialContext: func(_ context.Context, network, addr string) (net.Conn, error) { return n.Dial(network, addr) }}
+	}
+	r, err := client.Get(fmt.Sprintf("http://%s/metrics", s.Admin))
 	must(t, err)
 	defer r.Body.Close()
 	text, err := io.ReadAll(r.Body)
