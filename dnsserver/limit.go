@@ -18,7 +18,7 @@ const (
 	classReferral
 	classError
 	classes
-	classFlood = classes // all queries of a network during a flood: see knownSources.trusts
+	classFlood = classes // all queries of a network during a flood: see knownSources.admits
 )
 
 func (c class) String() string { return [...]string{"positive", "negative", "referral", "error"}[c] }

@@ -76,7 +76,7 @@ func TestFlood(t *testing.T) {
 	for _, a := range []netip.Addr{once, quick, quick} {
 		f.answers(a, f.query)
 	}
-	f.s.known.notice(overTCP, true, f.now)
+	f.s.known.notice(overTCP, proven, f.now)
 	cookie := f.s.settings().cookies[0].make([]byte("a cookie"), withCookie, uint32(f.now.Unix()))
 	cookieQuery := ask(t, "www A +cookie="+hex.EncodeToString(cookie[:]))
 
@@ -118,15 +118,39 @@ func TestFlood(t *testing.T) {
 	}
 }
 
-// Sources that ask again and again cannot take the place of a resolver that asked in the last hour.
-func TestKnownSourcesStay(t *testing.T) {
-	k, now := newFlooded(t).s.known, time.Unix(noon, 0)
-	k.notice(resolver, true, now)
-	for range 20 * knownSets * knownWays / 4 {
-		k.notice(stranger(), true, now.Add(knownKept*time.Second))
+// An attacker who pauses, so that the queue is never full for long, makes a flood, too.
+func TestFloodWithPauses(t *testing.T) {
+	f := newFlooded(t)
+	for i := 0; !f.flood.lasts(); i++ {
+		if f.queue.backlog = float64(i % 2); i > 4*floodPackets/udp.BatchSize {
+			t.Fatal("no flood")
+		}
+		f.now = f.now.Add(time.Second)
+		f.answers(stranger(), f.query)
 	}
-	if _, _, found := k.find(k.hash(resolver), now); !found {
-		t.Error("the resolver is unknown")
+}
+
+// Forged addresses that are known take no place of a resolver that asked in the last hour. And they keep no resolver away that asks over TCP.
+func TestForgedSources(t *testing.T) {
+	f := newFlooded(t)
+	k, later := f.s.known, netip.MustParseAddr("198.51.101.1")
+	teach := func(a netip.Addr) {
+		k.notice(a, seen, f.now.Add(-knownAfter*time.Second))
+		k.notice(a, seen, f.now)
+	}
+	teach(resolver)
+	forged := stranger()
+	teach(forged)
+	f.now = f.now.Add(knownKept * time.Second)
+	for range 8 * knownSets * knownWays {
+		teach(stranger())
+	}
+	if k.standingOf(resolver, f.now) != seen || k.standingOf(forged, f.now) != seen {
+		t.Error("a source has lost its place")
+	}
+	k.notice(later, proven, f.now)
+	if f.fill(t); !f.answers(later, f.query) || f.answers(forged, f.query) {
+		t.Error("if the queue stays full, only a resolver that asked over TCP must get an answer")
 	}
 }
 

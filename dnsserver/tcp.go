@@ -207,7 +207,7 @@ func (l *tcpListener) serve(c *tcpConn) {
 			return
 		}
 		batch := l.s.newBatch(time.Now())
-		l.s.known.notice(c.source, true, batch.Now)
+		l.s.known.notice(c.source, proven, batch.Now)
 		if isTransfer(q) {
 			if l.send(c, out) != nil || l.transfer(c, q, &batch) != nil {
 				return

@@ -28,9 +28,9 @@ func (s *Server) newWorkers() (all []*udp.Worker) {
 // answer answers a batch, with one snapshot for all of its queries.
 func (w *worker) answer(packets []udp.Packet, now time.Time) {
 	w.batch = w.s.newBatch(now)
-	shed := w.flood.sheds(w.queue, len(packets), now)
+	least := w.flood.least(w.queue, len(packets), now)
 	for w.next = 0; w.next < len(packets); w.next++ {
-		w.answerRest(packets, shed, !w.flood.lasts(now))
+		w.answerRest(packets, least)
 	}
 	w.meter.flush()
 	w.batch = BatchContext{} // a worker without queries must not keep old zones in memory
@@ -40,14 +40,14 @@ func (w *worker) answer(packets []udp.Packet, now time.Time) {
 }
 
 // answerRest answers the packets from w.next on. After a panic, only one reply is lost, and w.next is its position.
-func (w *worker) answerRest(packets []udp.Packet, shed, learn bool) {
-	s, b, unknown := w.s, &w.batch, 0
+func (w *worker) answerRest(packets []udp.Packet, least standing) {
+	s, b, learn, shed := w.s, &w.batch, !w.flood.lasts(), 0
 	defer func() {
 		if p := recover(); p != nil {
 			s.logPanic(p, packets[w.next].Query)
 		}
-		if unknown > 0 {
-			s.shed(unknown, b.Now)
+		if shed > 0 {
+			s.shed(shed, b.Now)
 		}
 	}()
 	for ; w.next < len(packets); w.next++ {
@@ -57,8 +57,8 @@ func (w *worker) answerRest(packets []udp.Packet, shed, learn bool) {
 			s.drop(why)
 			continue
 		}
-		if shed && !s.known.trusts(query, source, b) {
-			unknown++
+		if least > unknown && !s.known.admits(query, source, least, b) {
+			shed++
 			continue
 		}
 		reply := Answer(p.Reply, query, source, UDP, b, &w.meter)
@@ -67,7 +67,7 @@ func (w *worker) answerRest(packets []udp.Packet, shed, learn bool) {
 			w.finishLater(u)
 		}
 		if p.Reply = reply; learn && reply != nil {
-			s.known.notice(source, false, b.Now)
+			s.known.notice(source, seen, b.Now)
 			learn = false // one query of each batch is enough
 		}
 	}

@@ -307,7 +307,7 @@ func (s source) allowFallback(dir string, folders []string, keep rights) ([]stri
 		}
 	}
 	old := s.rights(s.fallback)
-	return folders, rights{programs: keep.programs || old.programs, echoes: keep.echoes || old.echoes}
+	return folders, rights{programs: keep.programs || old.programs, echoes: keep.echoes || old.echoes, devices: keep.devices || old.devices}
 }
 
 // dropFallback takes back what allowFallback added, because the node's user can write the copy. It returns the remaining rights.

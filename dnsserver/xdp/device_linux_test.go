@@ -208,6 +208,7 @@ func TestFrames(t *testing.T) {
 		{"from loopback", from(v4, "127.0.0.1"), nil, "damaged"},
 		{"from loopback of IPv6", from(v6, "::1"), nil, "damaged"},
 		{"from IPv4 in IPv6", from(v6, "::ffff:127.0.0.1"), nil, "damaged"},
+		{"from the server itself", from(v4, lab.Server4.String()), nil, "damaged"},
 		{"from a group", from(v4, "224.0.0.1"), nil, "damaged"},
 		{"from all", from(v4, "255.255.255.255"), nil, "damaged"},
 		{"from a group of neighbours", with(v4, func(d *datagram) { d.fromMAC = "ff:ff:ff:ff:ff:ff" }), nil, "damaged"},

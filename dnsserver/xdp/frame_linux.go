@@ -24,7 +24,6 @@ const (
 	typeIPv4, typeIPv6 = 0x0800, 0x86dd
 	protocolUDP        = 17
 	hopLimit           = 64 // of replies, as in Linux
-	dontFragment       = 0x4000
 )
 
 var be = binary.BigEndian
@@ -43,7 +42,7 @@ func (h headers) addresses(frame []byte) []byte {
 	return frame[h.udp-2*16 : h.udp]
 }
 
-// read fills in the query and the source of a packet, from a frame that the program has chosen. It makes the checks that the kernel makes for sockets.
+// read fills in the query and the source of a packet, from a frame that the program has chosen. It refuses wrong checksums and impossible sources, as the kernel does. It does not know the routes.
 func read(frame []byte, p *udp.Packet) (h headers) {
 	p.Flaw = udp.Damaged
 	for h.ip = ethernetLen; h.ip <= len(frame) && h.udp == 0; h.ip += tagLen {
@@ -72,6 +71,9 @@ func read(frame []byte, p *udp.Packet) (h headers) {
 	} else if source = netip.AddrFrom16([16]byte(addresses)); source.IsUnspecified() || source.IsLoopback() || source.IsMulticast() || source.Is4In6() {
 		return h
 	}
+	if half := len(addresses) / 2; string(addresses[:half]) == string(addresses[half:]) {
+		return h
+	}
 	switch pseudo := sum(uint64(protocolUDP+length), addresses); {
 	case check == 0: // there is none, which only IPv4 allows
 		if !h.isIPv4() {
@@ -89,21 +91,22 @@ func read(frame []byte, p *udp.Packet) (h headers) {
 func (h headers) turn(frame, reply []byte) int {
 	ip, datagram, addresses := frame[h.ip:h.udp], frame[h.udp:h.dns()+len(reply)], h.addresses(frame)
 	*(*[macLen]byte)(frame), *(*[macLen]byte)(frame[macLen:]) = [macLen]byte(frame[macLen:]), [macLen]byte(frame)
-	if h.isIPv4() {
-		be.PutUint64(addresses, bits.RotateLeft64(be.Uint64(addresses), 32))
-		first, second := 0x4500<<48|uint64(ipv4Len+len(datagram))<<32|dontFragment, uint32(hopLimit<<24|protocolUDP<<16)
-		be.PutUint64(ip, first)
-		be.PutUint32(ip[8:], second|uint32(^fold(sum(first+uint64(second), addresses))))
-	} else {
-		*(*[16]byte)(addresses), *(*[16]byte)(addresses[16:]) = [16]byte(addresses[16:]), [16]byte(addresses)
-		be.PutUint64(ip, 6<<60|uint64(len(datagram))<<16|protocolUDP<<8|hopLimit)
-	}
 	head := uint64(bits.RotateLeft32(be.Uint32(datagram), 16))<<32 | uint64(len(datagram))<<16
 	check := ^fold(sum(sum(head+uint64(protocolUDP+len(datagram)), addresses), reply))
 	if check == 0 {
 		check = 0xffff
 	}
 	be.PutUint64(datagram, head|uint64(check))
+	if h.isIPv4() {
+		// Routers may fragment it, as they may with the replies of sockets. Its ID is the checksum, which others cannot guess, because it depends on the query's port and ID.
+		first, second := 0x4500<<48|uint64(ipv4Len+len(datagram))<<32|uint64(check)<<16, uint32(hopLimit<<24|protocolUDP<<16)
+		be.PutUint64(ip, first)
+		be.PutUint32(ip[8:], second|uint32(^fold(sum(first+uint64(second), addresses))))
+		be.PutUint64(addresses, bits.RotateLeft64(be.Uint64(addresses), 32))
+	} else {
+		be.PutUint64(ip, 6<<60|uint64(len(datagram))<<16|protocolUDP<<8|hopLimit)
+		*(*[16]byte)(addresses), *(*[16]byte)(addresses[16:]) = [16]byte(addresses[16:]), [16]byte(addresses)
+	}
 	return h.dns() + copy(datagram[udpLen:], reply)
 }
 

@@ -54,7 +54,7 @@ func (d datagram) frame() []byte {
 	addresses := append(d.from.Addr().AsSlice(), d.to.Addr().AsSlice()...)
 	ip := slices.Concat([]byte{0x86, 0xdd, 0x60, 0, 0, 0}, two(len(body)), []byte{17, 64}, addresses)
 	if d.from.Addr().Is4() {
-		ip = slices.Concat([]byte{8, 0, 0x45, 0}, two(20+len(body)), []byte{0, 0, 0x40, 0, 64, 17, 0, 0}, addresses)
+		ip = slices.Concat([]byte{8, 0, 0x45, 0}, two(20+len(body)), body[6:8], []byte{0, 0, 64, 17, 0, 0}, addresses)
 		be.PutUint16(ip[12:], checksum(ip[2:]))
 	}
 	to, _ := net.ParseMAC(d.toMAC)
