@@ -140,7 +140,7 @@ func (m *quietMesh) start(place int, agents []view.AgentKey) {
 	n.checker.adopt(over, Options{Region: quietRegion(place), Targets: m.targets, Capacity: 100, Log: slog.New(slog.DiscardHandler)})
 	n.checker.running.Wait()
 	for _, w := range n.checker.checks {
-		n.timeouts[w] = &adaptiveTimeout{least: w.check.Timeout}
+		n.timeouts[w] = newAdaptiveTimeout(w.check)
 		m.after(rand.N(maxPhase), func() { m.check(n, w) })
 	}
 	lives := func() bool { return !n.dead }
