@@ -147,8 +147,12 @@ func (e *subnet) read(b []byte) bool {
 	}
 	switch e.data = b; {
 	case family == 1 && bits <= 32, family == 0 && bits == 0:
+		var n uint32 // a processor cannot read four octets at once that it has just copied one by one
+		for i, octet := range octets {
+			n |= uint32(octet) << (24 - 8*i)
+		}
 		var a [4]byte
-		copy(a[:], octets)
+		binary.BigEndian.PutUint32(a[:], n)
 		e.addr = netip.AddrFrom4(a)
 	case family == 2 && bits <= 128:
 		var a [16]byte

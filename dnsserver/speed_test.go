@@ -33,7 +33,9 @@ func TestFastWayDoesNotAllocate(t *testing.T) {
 // BenchmarkAnswer measures the time from a query to its reply, without the kernel. docs/BENCHMARKS.md has its results.
 func BenchmarkAnswer(b *testing.B) {
 	near := zones.ServiceConfig{Name: "near", Regions: services()[0].Regions}
-	unsigned, signed := kept(build(b, append(services(), near), table())), kept(buildSigned(b))
+	unequal := zones.ServiceConfig{Name: "unequal", Steer: "weighted", Regions: services()[0].Regions}
+	unequal.Regions[0].Weight = new(30.0)
+	unsigned, signed := kept(build(b, append(services(), near, unequal), table())), kept(buildSigned(b))
 	limited := *unsigned
 	limited.Limiter, limited.Settings = newLimiter(), settings(b, Config{RateLimit: RateLimitConfig{ResponsesPerSecond: new(maxRate)}})
 	for _, c := range []struct {
@@ -45,9 +47,10 @@ func BenchmarkAnswer(b *testing.B) {
 		{"NXDOMAIN", "gone A +edns", unsigned},
 		{"referral", "x.child A +edns", unsigned},
 		{"nearest, ECS", "near A +ecs=8.8.8.0/24", unsigned},
-		{"weighted, ECS", "one A +ecs=8.8.8.0/24", unsigned},
+		{"equal weights, ECS", "one A +ecs=8.8.8.0/24", unsigned},
+		{"unequal weights, ECS", "unequal A +ecs=8.8.8.0/24", unsigned},
 		{"signed static", "ns1 A +do", signed},
-		{"signed weighted, ECS", "one A +do +ecs=8.8.8.0/24", signed},
+		{"signed equal weights, ECS", "one A +do +ecs=8.8.8.0/24", signed},
 		{"signed NXDOMAIN", "gone A +do", signed},
 		{"alias", "alias A +edns", unsigned},
 	} {

@@ -166,27 +166,26 @@ func (ch *choice) add(p *Pick, at int) {
 // (Thaler and Ravishankar, 1998). The score is -ln(u)/weight, where u is uniform in (0,1) and comes from the hash of
 // network and member. If mayRefuse is set, members that refuse the network are skipped.
 func (ch *choice) rendezvous(p *Pick, network uint64, n, lo, hi int, mayRefuse bool) {
+	options := ch.options[lo:hi]
+	if n == 1 && !slices.ContainsFunc(options, func(o option) bool { return o.weight != options[0].weight || o.admit < 1 }) {
+		ch.add(p, lo+highestHash(network, options)) // the usual case: with equal weights, this one has the lowest score
+		return
+	}
 	var best [zones.MaxAnswers]struct {
 		score float64
 		at    int
 	}
-	options := ch.options[lo:hi]
-	equal := !slices.ContainsFunc(options[1:], func(o option) bool { return o.weight != options[0].weight })
 	found := 0
 	for at := range options {
 		o := &options[at]
 		if mayRefuse && o.refuses(network) {
 			continue
 		}
-		// The logarithm takes long. With equal weights, 1-u has the same order. And 1-u is never above -ln(u), so it often shows that a member is not among the best.
 		u := uniform(network, o.seed)
-		score := 1 - u
-		if !equal {
-			if found == n && score > best[n-1].score*o.weight {
-				continue
-			}
-			score = -math.Log(u) / o.weight
+		if found == n && 1-u > best[n-1].score*o.weight { // -ln(u) is at least 1-u, and takes long
+			continue
 		}
+		score := -math.Log(u) / o.weight
 		i := found
 		for i > 0 && score < best[i-1].score {
 			if i < len(best) {
@@ -204,18 +203,34 @@ func (ch *choice) rendezvous(p *Pick, network uint64, n, lo, hi int, mayRefuse b
 	}
 }
 
+func highestHash(network uint64, options []option) (best int) {
+	begun, highest := beginMix(network), uint64(0)
+	for at := range options {
+		if h := endMix(begun, options[at].seed); h > highest {
+			best, highest = at, h
+		}
+	}
+	return best
+}
+
 // uniform returns a number in (0,1), which is the same on every director.
 func uniform(network, seed uint64) float64 {
 	return (float64(int64(mix(network, seed)>>11)) + 0.5) * 0x1p-53
 }
 
 // mix returns a hash that is the same on every director. It is XXH64 of both numbers. The library needs three times as long, because it accepts any length.
-func mix(network, seed uint64) uint64 {
-	const p1, p2, p3, p4, p5 = 11400714785074694791, 14029467366897019727, 1609587929392839161, 9650029242287828579, 2870177450012600261
-	h := bits.RotateLeft64((p5+16)^bits.RotateLeft64(network*p2, 31)*p1, 27)*p1 + p4
-	h = bits.RotateLeft64(h^bits.RotateLeft64(seed*p2, 31)*p1, 27)*p1 + p4
-	h = (h ^ h>>33) * p2
-	h = (h ^ h>>29) * p3
+func mix(network, seed uint64) uint64 { return endMix(beginMix(network), seed) }
+
+const prime1, prime2, prime3, prime4, prime5 = 11400714785074694791, 14029467366897019727, 1609587929392839161, 9650029242287828579, 2870177450012600261
+
+func beginMix(network uint64) uint64 {
+	return bits.RotateLeft64((prime5+16)^bits.RotateLeft64(network*prime2, 31)*prime1, 27)*prime1 + prime4
+}
+
+func endMix(h, seed uint64) uint64 {
+	h = bits.RotateLeft64(h^bits.RotateLeft64(seed*prime2, 31)*prime1, 27)*prime1 + prime4
+	h = (h ^ h>>33) * prime2
+	h = (h ^ h>>29) * prime3
 	return h ^ h>>32
 }
 

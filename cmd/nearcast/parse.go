@@ -2,7 +2,6 @@ package main
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
 	"path/filepath"
 	"reflect"
@@ -14,7 +13,6 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/nearcast/nearcast/internal/file"
-	"github.com/nearcast/nearcast/internal/parallel"
 	"github.com/nearcast/nearcast/internal/store"
 	"github.com/nearcast/nearcast/internal/valid"
 )
@@ -118,27 +116,42 @@ func decodeStrictly(o *mapstructure.DecoderConfig) {
 	o.DecodeHook = mapstructure.ComposeDecodeHookFunc(oneOrMore, decodeZones, mapstructure.StringToTimeDurationHookFunc(), mapstructure.TextUnmarshallerHookFunc())
 }
 
-// decodeZones decodes the list of zones on all cores.
+// decodeZones decodes the list of zones. In a long list, most zones differ from the one before only by their name and their file. Then they take its other settings, which
+// is ten times as fast.
 func decodeZones(_, to reflect.Type, v any) (any, error) {
 	list, ok := v.([]any)
 	if !ok || to != reflect.TypeFor[[]Zone]() {
 		return v, nil
 	}
-	all, errs := make([]Zone, len(list)), make([]error, len(list))
-	var strict mapstructure.DecoderConfig
-	decodeStrictly(&strict)
-	parallel.Each(len(list), func(i int) {
-		o := strict
-		o.Result = &all[i]
-		d, err := mapstructure.NewDecoder(&o)
-		if errs[i] = err; err == nil {
-			errs[i] = d.Decode(list[i])
+	all := make([]Zone, len(list))
+	var before map[string]any
+	for i, entry := range list {
+		keys, _ := entry.(map[string]any)
+		name, hasName := keys["name"].(string)
+		file, hasFile := keys["file"].(string)
+		if hasName && hasFile && len(keys) == len(before) && !differ(keys, before) {
+			all[i] = all[i-1]
+			all[i].Name, all[i].File = name, file
+			continue
 		}
-	})
-	if errors.Join(errs...) != nil {
-		return v, nil // the caller decodes it again, and knows the path for the errors
+		o := mapstructure.DecoderConfig{Result: &all[i]}
+		decodeStrictly(&o)
+		if d, err := mapstructure.NewDecoder(&o); err != nil || d.Decode(entry) != nil {
+			return v, nil // the caller decodes it again, and knows the path for the errors
+		}
+		before = keys
 	}
 	return all, nil
+}
+
+// differ tells if another zone lacks a key of a zone, or has another value for it. The name and the file can have any value.
+func differ(zone, other map[string]any) bool {
+	for key, value := range zone {
+		if its, has := other[key]; !has || key != "name" && key != "file" && !reflect.DeepEqual(value, its) {
+			return true
+		}
+	}
+	return false
 }
 
 // oneOrMore accepts a single text for a list of texts. An empty text is an empty list.

@@ -160,7 +160,7 @@ func (s *server) starts(t *testing.T, first query) bool {
 	cmd.Dir, cmd.Stdout, cmd.Stderr = s.Dir, &s.log, &s.log
 	began := time.Now()
 	s.process, s.pid = lab.Start(t, cmd), cmd.Process.Pid
-	for !first.isRight(s.ask(t, first.packet, 2*time.Millisecond)) {
+	for !first.isRight(s.ask(t, first.packet, max(time.Since(began)/500, 2*time.Millisecond))) {
 		if !s.process.Runs() || time.Since(began) > startTime {
 			return false
 		}
