@@ -71,7 +71,7 @@ type Server struct {
 	o        Options
 	tls      *tls.Config // takes the certificate from the settings
 	sockets  []*udp.Socket
-	queues   []udp.Queue // the sockets, and those of AddQueue. Each has a worker
+	queues   []udp.Queue // the sockets, and what AddQueue got. Each has a worker
 	tcp      []*tcpListener
 	addrs    []string
 	udpAddrs []netip.AddrPort

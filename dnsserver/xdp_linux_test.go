@@ -15,7 +15,7 @@ import (
 	"github.com/nearcast/nearcast/e2e/lab"
 )
 
-// FuzzXDP sends the queries of FuzzAnswer through a network device. The replies must be those of the sockets.
+// FuzzXDP sends the queries of FuzzAnswer through a network device. The sockets must give the same replies.
 func FuzzXDP(f *testing.F) {
 	pair, scene := lab.NewPair(f), build(f, services(), table())
 	scene.Settings.rate = 0

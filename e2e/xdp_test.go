@@ -86,7 +86,7 @@ func TestXDP(t *testing.T) {
 	}
 }
 
-// compareXDP checks that the replies through AF_XDP are those of the sockets.
+// compareXDP checks that AF_XDP and the sockets give the same replies.
 func compareXDP(t *testing.T, config string, queries []*dns.Msg, want []reply) {
 	p := lab.NewPair(t)
 	serveAt(t, p, config, "--xdp", lab.Device)

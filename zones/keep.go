@@ -30,7 +30,7 @@ func steeringOf(regions []RegionConfig, zones []ZoneConfig) steering {
 
 func isSteered(c *ZoneConfig) bool { return len(c.Services) > 0 || len(c.Announced) > 0 }
 
-// keep replaces the zones that have not changed by those of the set before, and takes over their nodes. It gives the other zones their Index. The result is by position.
+// keep takes the unchanged zones and their nodes from the set before. It gives the other zones their Index. The result is by position.
 func (l *loader) keep(before *Set, all []*Zone, configs []ZoneConfig) (kept []bool) {
 	l.noteInnerZones(all)
 	sameSteering := reflect.DeepEqual(before.steering, l.set.steering)
