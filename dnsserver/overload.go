@@ -68,7 +68,7 @@ const shedWarning = 60
 func (s *Server) shed(n int, now time.Time) {
 	s.dropMany(overload, n)
 	if last := s.warnedOfFlood.Load(); max(now.Unix()-last, last-now.Unix()) >= shedWarning && s.warnedOfFlood.CompareAndSwap(last, now.Unix()) {
-		s.o.Log.Warn("more queries come than this director can answer, so it answers known resolvers first. If this is no attack, add cores or directors")
+		s.o.Log.Warn("more queries come than this director can answer, so it drops some queries of unknown resolvers. If this is no attack, add cores or directors")
 	}
 }
 

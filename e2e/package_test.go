@@ -67,6 +67,26 @@ func TestPackages(t *testing.T) {
 		t.Errorf("no address after a change to all addresses: %v, %v", r, err)
 	}
 
+	// The lines in OPERATING.md are enough for AF_XDP, also after a restart.
+	page, err := os.ReadFile("../docs/OPERATING.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, lines, _ := strings.Cut(string(page), "```ini\n")
+	lines, _, _ = strings.Cut(lines, "```")
+	if out, err := command("nsenter", "--target", d.init, "--net", "sh", "-ec", "ip link add eth0 type veth peer name eth1; ip addr add 198.18.0.2/24 dev eth0; ip link set eth0 up; ip link set eth1 up"); err != nil {
+		t.Fatal(err, out)
+	}
+	d.must("mkdir /run/systemd/system/nearcast.service.d && echo '" + lines + "' >/run/systemd/system/nearcast.service.d/xdp.conf && systemctl daemon-reload")
+	d.must("sed -i 's/^DIRECTOR_FLAGS=.*/& --xdp eth0/' /etc/default/nearcast && systemctl restart nearcast.service && systemctl restart nearcast.service")
+	var log string
+	if !testhelp.Eventually(func() bool {
+		log = d.must("journalctl --no-pager -u nearcast")
+		return strings.Count(log, "come directly from a device") == 2
+	}) {
+		t.Errorf("AF_XDP is not in use:\n%s", log)
+	}
+
 	// A wrong configuration shows its error, and changes nothing.
 	d.must("echo 'mistake: 1' >>/etc/nearcast/nearcast.yaml")
 	if out, err := d.run("systemctl reload nearcast.service"); err == nil {

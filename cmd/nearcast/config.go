@@ -58,7 +58,7 @@ type Listen struct {
 	DNS []string `mapstructure:"dns"`
 	// Addresses for DNS over TLS (RFC 7858), each "address:port". The usual port is 853. Optional. Needs dns.tls.
 	TLS []string `mapstructure:"tls"`
-	// Network devices, such as eth0, from which the director takes queries over UDP directly (AF_XDP). Then each query takes less processor time. But these queries do not pass the machine's
+	// Network devices, such as eth0, from which the director takes queries over UDP directly (AF_XDP). Then it can answer more queries at full load. But these queries do not pass the machine's
 	// firewall. If a device cannot be used, the director warns and uses sockets. docs/OPERATING.md explains it. Optional.
 	XDP []string `mapstructure:"xdp"`
 	// The address for the API and the metrics, "address:port". Optional, default 127.0.0.1:8053. docs/API.md says how Prometheus on another host can
@@ -77,13 +77,15 @@ var listenKeys = []struct {
 }{
 	{"dns", "addresses for DNS", func(l *Listen) *[]string { return &l.DNS }, isAddrPort, acceptedAddrPort},
 	{"tls", "addresses for DNS over TLS", func(l *Listen) *[]string { return &l.TLS }, isAddrPort, acceptedAddrPort},
-	{"xdp", "network devices for AF_XDP", func(l *Listen) *[]string { return &l.XDP }, isDeviceName, "the name of a network device, such as eth0"},
+	{"xdp", "network devices whose queries bypass the kernel and its firewall (AF_XDP)", func(l *Listen) *[]string { return &l.XDP }, isDeviceName, "the name of a network device, such as eth0"},
 }
 
 const acceptedAddrPort = `"address:port", such as 192.0.2.1:53 or [2001:db8::1]:53`
 
-// isDeviceName tells if Linux accepts a name for a network device.
-func isDeviceName(s string) bool { return s != "" && len(s) <= 15 && !strings.ContainsAny(s, "/: \t") }
+// isDeviceName tells if Linux accepts a name for a network device. An address is surely a mistake.
+func isDeviceName(s string) bool {
+	return s != "" && len(s) <= 15 && !strings.ContainsAny(s, "/: \t") && net.ParseIP(s) == nil
+}
 
 // Region is a region with the load sources and backends that its agents watch.
 type Region struct {

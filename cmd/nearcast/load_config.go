@@ -165,6 +165,7 @@ func (s source) load(prev *loaded) (*loaded, error) {
 	l.warnOfSecrets(d)
 	l.warnOfKeys(d)
 	l.warnOfMesh(d)
+	l.warnOfXDP(d)
 	l.warnOfPlaces(d)
 	l.warnOfTargets(d)
 	l.warnOfServices(d)

@@ -21,7 +21,7 @@ func (d *director) openDevices(metrics prometheus.Registerer) {
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(d.loaded.Listen.XDP))) {
 		device, err := xdp.Open(name, d.dns.UDPAddrs())
 		if err != nil {
-			d.log.Warn("AF_XDP cannot be used on a device, so its queries go to sockets. All are answered, but each takes more processor time", "device", name, "error", err)
+			d.log.Warn("AF_XDP cannot be used on this device, so the director uses sockets instead", "device", name, "error", err)
 			inUse.WithLabelValues(name).Set(0)
 			continue
 		}
@@ -29,8 +29,11 @@ func (d *director) openDevices(metrics prometheus.Registerer) {
 			d.dns.AddQueue(q)
 		}
 		d.devices = append(d.devices, device)
-		d.log.Info("queries over UDP come directly from a device (AF_XDP)", "device", name, "queues", len(device.Queues), "mode", device.Mode)
+		d.log.Info("queries over UDP come directly from a device (AF_XDP), and do not pass the firewall", "device", name, "queues", len(device.Queues), "mode", device.Mode)
 		inUse.WithLabelValues(name).Set(1)
+		metrics.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{
+			Name: "nearcast_xdp_queries_total", Help: "Queries that came directly from each device in listen.xdp.", ConstLabels: prometheus.Labels{"device": name},
+		}, func() float64 { return float64(device.Received()) }))
 	}
 }
 
@@ -44,3 +47,10 @@ func (all devices) each(method func(*xdp.Device) error) (err error) {
 
 func (all devices) detach() error { return all.each((*xdp.Device).Detach) }
 func (all devices) close() error  { return all.each((*xdp.Device).Close) }
+
+// warnOfXDP warns if no query can come from a device.
+func (l *loaded) warnOfXDP(d *document) {
+	if len(l.Listen.XDP) > 0 && len(l.Listen.DNS) > 0 && !slices.ContainsFunc(l.Listen.DNS, isRemote) {
+		d.warn("listen.xdp", "it has no effect, because listen.dns has no address that other machines can reach")
+	}
+}

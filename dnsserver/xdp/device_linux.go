@@ -145,6 +145,14 @@ func served(addrs []netip.AddrPort) (all []netip.AddrPort, err error) {
 	return all, nil
 }
 
+// Received returns how many packets the queues have got.
+func (d *Device) Received() (n uint64) {
+	for _, q := range d.queues {
+		n += q.total.Load()
+	}
+	return n
+}
+
 // Detach makes all further queries go to the sockets. The queues keep the queries that they have.
 func (d *Device) Detach() (err error) {
 	if d.link != nil {

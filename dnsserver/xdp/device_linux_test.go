@@ -278,6 +278,9 @@ func TestQueues(t *testing.T) {
 		}
 		conn.Close()
 	}
+	if n := e.device.Received(); n != 40*frames/8 {
+		t.Errorf("%d packets are counted", n)
+	}
 }
 
 func TestDeviceGoesDownAndUp(t *testing.T) {

@@ -19,5 +19,6 @@ func Open(string, []netip.AddrPort) (*Device, error) {
 	return nil, errors.New("only Linux on amd64 or arm64 has it")
 }
 
-func (*Device) Detach() error { return nil }
-func (*Device) Close() error  { return nil }
+func (*Device) Received() uint64 { return 0 }
+func (*Device) Detach() error    { return nil }
+func (*Device) Close() error     { return nil }

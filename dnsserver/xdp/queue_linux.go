@@ -57,7 +57,8 @@ type queue struct {
 	mapped     [][]byte
 	sending    int // frames in tx and done
 
-	received int
+	total    atomic.Uint64 // packets since the start
+	received int           // in this batch
 	places   [udp.BatchSize]unix.XDPDesc
 	headers  [udp.BatchSize]headers
 	packets  [udp.BatchSize]udp.Packet
@@ -156,6 +157,7 @@ func (q *queue) Receive() ([]udp.Packet, error) {
 		q.headers[i] = read(q.memory[place.Addr:][:place.Len], p)
 	}
 	q.rx.release()
+	q.total.Add(uint64(q.received))
 	return q.packets[:q.received], nil
 }
 

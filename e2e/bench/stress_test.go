@@ -79,7 +79,7 @@ const disturbedTime = 5 * time.Second
 func TestDisturbed(t *testing.T) {
 	measuring(t)
 	j := newJob(t)
-	head := []string{"cores", "what happens in 5 s", "garbage collections", "p99, µs", "× p99 of nothing", "the longest wait, ms", "peak memory, MB"}
+	head := []string{"cores", "what happens in 5 s", "garbage collections", "p99, µs", "× p99 without work", "the longest wait, ms", "peak memory, MB"}
 	var p99, longest figure // what the machine itself does to a server
 	floor := loopback.prepare(t, echo, j).run(t, plain()[0])
 	for range min(*rounds, 5) {
@@ -88,7 +88,7 @@ func TestDisturbed(t *testing.T) {
 		longest.add(micros(l.wait(1)) / 1000)
 	}
 	floor.stop(t)
-	publish(t, "disturbed", slices.Concat([][]string{head, {"1", "nothing, in the C echo", "", p99.text(0), "", longest.text(1)}}, disturb(t, j, 1), disturb(t, j, 2)))
+	publish(t, "disturbed", slices.Concat([][]string{head, {"1", "C echo, no other work", "", p99.text(0), "", longest.text(1)}}, disturb(t, j, 1), disturb(t, j, 2)))
 }
 
 func disturb(t *testing.T, j *job, cores int) (rows [][]string) {
@@ -114,7 +114,7 @@ func disturb(t *testing.T, j *job, cores int) (rows [][]string) {
 		flaps                    bool
 		p99, longest, collection figure
 	}{
-		{name: "nothing", begin: func() {}},
+		{name: "no other work", begin: func() {}},
 		{name: "a new zone, 50 changes of health", flaps: true, begin: func() { serial++; s.writeZone(t, 0, serial) }},
 		{name: "a new city database, 50 changes of health", flaps: true, begin: func() { must(t, os.Chtimes(s.Database, time.Now(), time.Now())) }},
 	}
@@ -191,9 +191,9 @@ func TestOverload(t *testing.T) {
 	}
 	publish(t, "overload", [][]string{
 		{"", "median (lowest–highest)"},
-		{"what one core answers, in 1,000 queries a second", most.text(0)},
-		{"the flood, as a multiple of that", times.text(2)},
-		{"replies during the flood, % of that", during.text(0)},
+		{"the normal maximum of one core, in 1,000 queries a second", most.text(0)},
+		{"the flood, × normal maximum", times.text(2)},
+		{"replies during the flood, % of normal maximum", during.text(0)},
 		{"answered within 100 ms: known resolvers, %", known.text(1)},
 		{"valid cookies, %", cookie.text(1)},
 		{"TCP, with a new connection for each query, %", tcp.text(1)},
