@@ -155,6 +155,11 @@ func flattened[K key](spans []span[K]) *runs[K] {
 	return flatten(spans)
 }
 
+// fenced adds the marks to the classes of fenced networks, so that these do not merge with their neighbours.
+func fenced[K key](classes, marks *runs[K]) *index[K] {
+	return newIndex(combine(classes, marks, func(class, mark uint32) uint32 { return class | mark&markFence }))
+}
+
 // IsPrivate tells if addr is private (RFC 6890) and no override covers it. Such a client subnet does not tell where the
 // client is. bits is the length of the widest prefix around addr with the same result. IsPrivate does not allocate.
 func (t *Table) IsPrivate(addr netip.Addr) (is bool, bits int) {

@@ -137,8 +137,7 @@ type Map struct {
 }
 
 func newMap(t *Table, rankings []Ranking, byPlace []uint32) *Map {
-	class := func(place, mark uint32) uint32 { return byPlace[place] | mark&markFence } // fenced networks do not merge with their neighbours
-	return &Map{rankings, t, byPlace, &Partition{net4: newIndex(combine(t.net4, t.fences.net4, class)), net6: newIndex(combine(t.net6, t.fences.net6, class))}}
+	return &Map{rankings, t, byPlace, &Partition{net4: fenced(t.net4.mapped(byPlace), t.fences.net4), net6: fenced(t.net6.mapped(byPlace), t.fences.net6)}}
 }
 
 // Merge compiles a Partition, where class[r] is the class of ranking r. Neighbours with the same class become one network. It takes some milliseconds.

@@ -116,13 +116,18 @@ func (c *cursor[K]) next() bool {
 		c.data = c.of.blocks[c.block].data
 		c.block++
 	}
-	short := uint64(binary.LittleEndian.Uint32(c.data)) | uint64(c.data[4])<<32
-	width, size := short>>valueBits&(1<<factorBits-1)<<(short>>(valueBits+factorBits)), shortRun
-	if c.value = uint32(short) & (1<<valueBits - 1); short == 0 {
-		c.value, width, size = binary.LittleEndian.Uint32(c.data[shortRun:]), binary.LittleEndian.Uint64(c.data[shortRun+4:]), longRun
-	}
-	c.first, c.last, c.data = c.last+1, c.last+K(width), c.data[size:]
+	value, width, size := unpack(c.data)
+	c.first, c.last, c.value, c.data = c.last+1, c.last+K(width), value, c.data[size:]
 	return true
+}
+
+// unpack reads the first run in the data of a block. size is in bytes.
+func unpack(data []byte) (value uint32, width uint64, size int) {
+	short := uint64(binary.LittleEndian.Uint32(data)) | uint64(data[4])<<32
+	if short == 0 {
+		return binary.LittleEndian.Uint32(data[shortRun:]), binary.LittleEndian.Uint64(data[shortRun+4:]), longRun
+	}
+	return uint32(short) & (1<<valueBits - 1), short >> valueBits & (1<<factorBits - 1) << (short >> (valueBits + factorBits)), shortRun
 }
 
 func (c *cursor[K]) nextUnpacked() bool {
@@ -137,10 +142,31 @@ func (c *cursor[K]) nextUnpacked() bool {
 	return true
 }
 
-// all yields all runs.
+// all yields all runs. It is faster than a cursor.
 func (r *runs[K]) all(yield func(run[K]) bool) {
-	for c := r.from(0); c.next() && yield(run[K]{c.first, c.last, c.value}); {
+	for _, b := range r.blocks {
+		for first, data := b.first, b.data; len(data) > 0; {
+			value, width, size := unpack(data)
+			if !yield(run[K]{first, first + K(width) - 1, value}) {
+				return
+			}
+			first, data = first+K(width), data[size:]
+		}
 	}
+	for c := r.from(len(r.blocks)); c.next() && yield(c.run); {
+	}
+}
+
+// mapped returns r with each value v replaced by to[v]. It merges neighbours that became equal.
+func (r *runs[K]) mapped(to []uint32) *runs[K] {
+	out, last := &runs[K]{}, ^uint32(0)
+	for run := range r.all {
+		if value := to[run.value]; value != last {
+			out.put(run.first, value)
+			last = value
+		}
+	}
+	return out
 }
 
 // lookup returns the value at a, and the length of the widest prefix around a with this value.

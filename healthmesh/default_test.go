@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -120,6 +121,9 @@ func Test_a_late_node_does_not_believe_in_the_dead(t *testing.T) {
 	directors, agents := cluster(t, nil)
 	agents["a"].kill()
 	lose(agents["b"], agents["c"])
+	for _, n := range append(slices.Clone(directors), agents["b"], agents["c"]) { // its last report reached each of them at another time
+		n.eventually("a without an agent", func(v *view.View) bool { return v.Regions["a"] == nil || len(v.Regions["a"].Agents) == 0 })
+	}
 	directors[0].sees("a unreachable silent, b up, c up")
 	late := begin(t, director("late", directors...), nil)
 	for deadline := time.Now().Add(4 * testLease); time.Now().Before(deadline); {

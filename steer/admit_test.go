@@ -86,7 +86,7 @@ func TestAdmittedShares(t *testing.T) {
 func TestAdmitIsMonotone(t *testing.T) {
 	rankings := map[string]*steer.Rankings{}
 	for _, policy := range []string{"nearest", "failover", "weighted"} {
-		rankings[policy] = steer.Rank(loadSet(t, service(policy, "us-east", "us-west", "eu-west", "eu-mid", "ap-south")), world())
+		rankings[policy] = rank(loadSet(t, service(policy, "us-east", "us-west", "eu-west", "eu-mid", "ap-south")))
 	}
 	rapid.Check(t, func(rt *rapid.T) {
 		ranked := rankings[rapid.SampledFrom([]string{"nearest", "failover", "weighted"}).Draw(rt, "policy")]

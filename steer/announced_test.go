@@ -105,7 +105,7 @@ func TestAnnouncedAsConfigured(t *testing.T) {
 		a.announce(fmt.Sprint("app", i), members[i]...)
 	}
 	set, _ := a.base.With(a.gates)
-	rankings := steer.Rank(a.base, world()).WithAnnounced(set, nil)
+	rankings := rank(a.base).WithAnnounced(set, nil)
 	for _, down := range [][]int{nil, {3}, {0, 1, 5}} {
 		s := steer.Build(steer.Input{Rankings: rankings, View: a.view(down...), Hurry: down != nil})
 		for range 3000 {
@@ -130,7 +130,7 @@ func TestAnnouncedOutsideOfAFence(t *testing.T) {
 	a.announce("shop", 0, 1)
 	set, _ := a.base.With(a.gates)
 	v := a.view()
-	s := steer.Build(steer.Input{Rankings: steer.Rank(a.base, world()).WithAnnounced(set, nil), View: v})
+	s := steer.Build(steer.Input{Rankings: rank(a.base).WithAnnounced(set, nil), View: v})
 	if got := answer(s, dns.TypeA, client(amsterdam)); !strings.HasSuffix(got, "last resort 198.51.100.1") {
 		t.Errorf("inside the fence: %s", got)
 	}
@@ -154,7 +154,7 @@ func TestAnnouncedWithManySetsOfRegions(t *testing.T) {
 	}
 	set, _ := a.base.With(a.gates)
 	v := a.view(0)
-	s := steer.Build(steer.Input{Rankings: steer.Rank(a.base, world()).WithAnnounced(set, nil), View: v})
+	s := steer.Build(steer.Input{Rankings: rank(a.base).WithAnnounced(set, nil), View: v})
 	coarse, nearest := 0, 0
 	for _, svc := range set.Services {
 		for _, c := range []string{newJersey, amsterdam, mumbai} {
@@ -186,7 +186,7 @@ func BenchmarkAnnounce(b *testing.B) {
 			for i := range 5000 {
 				a.announce(fmt.Sprint("app", i), someRegions(rng, 20, oneIn)...)
 			}
-			base, v := steer.Rank(a.base, world()), a.view()
+			base, v := rank(a.base), a.view()
 			s := steer.Build(steer.Input{Rankings: base, View: v})
 			for b.Loop() {
 				set, _ := a.base.With(a.gates)

@@ -38,7 +38,7 @@ func TestGoneAt(t *testing.T) {
 	with := func(ttl int, region string) *steer.Rankings {
 		s := service("nearest", "us-east", region)
 		s.TTL = ttl
-		return steer.Rank(loadSet(t, s), world())
+		return rank(loadSet(t, s))
 	}
 	long, short, other := with(300, "eu-west"), with(30, "eu-west"), with(30, "ap-south")
 	synctest.Test(t, func(t *testing.T) {
@@ -93,7 +93,7 @@ func TestGoneAtAfterAPlannedDrain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := service("nearest", "us-east", "eu-west")
 		s.TTL = 300
-		k, start := keeper(t, steer.Rank(loadSet(t, s), world())), time.Now()
+		k, start := keeper(t, rank(loadSet(t, s))), time.Now()
 		at := func(minutes int) time.Time { return start.Add(time.Duration(minutes) * time.Minute) }
 		for _, c := range []struct{ answered, ordered, drained, want int }{
 			{10, 0, 11, 11},
@@ -121,7 +121,7 @@ func TestNoHistoryWithoutKeeper(t *testing.T) {
 // recorded.
 func TestAnsweredByManyAtOnce(t *testing.T) {
 	ranked := func() *steer.Rankings {
-		return steer.Rank(loadSet(t, service("weighted", "us-east", "eu-west", "ap-south")), world())
+		return rank(loadSet(t, service("weighted", "us-east", "eu-west", "ap-south")))
 	}
 	k := keeper(t, ranked())
 	const workers, batches = 8, 400
@@ -156,7 +156,7 @@ func TestAnsweredByManyAtOnce(t *testing.T) {
 }
 
 func TestAnsweredDoesNotAllocate(t *testing.T) {
-	k := keeper(t, steer.Rank(loadSet(t, service("nearest", "us-east", "eu-west")), world()))
+	k := keeper(t, rank(loadSet(t, service("nearest", "us-east", "eu-west"))))
 	s := k.Snapshot()
 	svc := s.Set.Services[0]
 	p := s.Pick(svc, dns.TypeA, client(amsterdam), time.Now())

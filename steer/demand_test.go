@@ -20,7 +20,7 @@ import (
 // Some clients are in Europe, and some in America. The demand shows where they are, and where they could be.
 func TestDemands(t *testing.T) {
 	set := loadSet(t, service("nearest", "us-east", "eu-west"))
-	rankings := steer.Rank(set, world())
+	rankings := rank(set)
 	synctest.Test(t, func(t *testing.T) {
 		mesh := &news{changed: make(chan struct{}, 1)}
 		const up = "us-east up load=240, eu-west up load=100"
@@ -78,7 +78,7 @@ func TestDemands(t *testing.T) {
 func Test_one_region_cannot_say_that_all_are_full(t *testing.T) {
 	set := loadSet(t, service("nearest", "us-east", "eu-west", "ap-south"))
 	set.Regions[2].MaxCapacity = 1000
-	s := keeper(t, steer.Rank(set, world())).Snapshot()
+	s := keeper(t, rank(set)).Snapshot()
 	for i := range 200 {
 		p := s.Pick(set.Services[0], dns.TypeA, client(fmt.Sprintf("84.%d.0.1", i)), time.Now())
 		s.Answered(set.Services[0], &p, s.Tick(time.Now().Add(time.Duration(i)*100*time.Millisecond)))
@@ -124,7 +124,7 @@ func TestWhyClientsArePassedOn(t *testing.T) {
 		if c.frozen {
 			v.Freeze = &health.Order{Kind: health.Freeze, By: "d1"}
 		}
-		if got := steer.Build(steer.Input{Rankings: steer.Rank(set, world()), View: v}).Regions(v)[0].Cause; got != c.want {
+		if got := steer.Build(steer.Input{Rankings: rank(set), View: v}).Regions(v)[0].Cause; got != c.want {
 			t.Errorf("%s\nwant %s", got, c.want)
 		}
 	}

@@ -67,7 +67,7 @@ func TestARegionWaits(t *testing.T) {
 	} {
 		set := loadSet(t, c.svc)
 		v := waits(viewOf(t, set, c.view), www, c.waits)
-		s := steer.Build(steer.Input{Generation: 1, Rankings: steer.Rank(set, world()), View: v})
+		s := steer.Build(steer.Input{Generation: 1, Rankings: rank(set), View: v})
 		if got, state := answer(s, dns.TypeA, client(amsterdam)), s.Status(v)[0].Regions[0].State; got != c.want || state != c.state {
 			t.Errorf("%s: %s, us-east is %s; want %s, %s", c.name, got, state, c.want, c.state)
 		}
@@ -85,7 +85,7 @@ func TestTheCommandReturnsOneDatabase(t *testing.T) {
 	set := loadSet(t, manual("us-east", "eu-west"), shop)
 	v := waits(viewOf(t, set, "us-east up, eu-west up"), www, map[string]int64{"us-east": 1})
 	for _, want := range []string{"run: nearcast return us-east", "run: nearcast return us-east --service www.geo.example.com"} {
-		s := steer.Build(steer.Input{Generation: 1, Rankings: steer.Rank(set, world()), View: v})
+		s := steer.Build(steer.Input{Generation: 1, Rankings: rank(set), View: v})
 		if warnings := s.Status(v)[0].Warnings; len(warnings) != 1 || !strings.HasSuffix(warnings[0], want) {
 			t.Errorf("warnings %q, want %q at the end", warnings, want)
 		}
@@ -167,7 +167,7 @@ func (m *waitingMesh) see(t failer, text string) *steer.Snapshot {
 func TestClientsDoNotComeBackByThemselves(t *testing.T) {
 	names := []string{"us-east", "eu-west", "ap-south"}
 	set := loadSet(t, manual(names...))
-	rankings := steer.Rank(set, world())
+	rankings := rank(set)
 	rapid.Check(t, func(t *rapid.T) {
 		m := newWaitingMesh(t, set, rankings)
 		states := map[string]string{"us-east": "up", "eu-west": "up", "ap-south": "up"}
@@ -204,7 +204,7 @@ func TestClientsDoNotComeBackByThemselves(t *testing.T) {
 // A director gives one order for each failure and each drain. It gives none after a return that it hears before it hears of the repair.
 func TestOrdersToWait(t *testing.T) {
 	set := loadSet(t, manual("us-east", "eu-west"))
-	m := newWaitingMesh(t, set, steer.Rank(set, world()))
+	m := newWaitingMesh(t, set, rank(set))
 	for _, step := range []struct {
 		view  string
 		ended bool // an operator has returned us-east
@@ -239,7 +239,7 @@ func TestOrdersToWait(t *testing.T) {
 func TestOneRegionMakesNobodyWait(t *testing.T) {
 	set := loadSet(t, manual("us-east", "eu-west", "ap-south"))
 	for silent, want := range map[string]int{"": 1, "ap-south": 0} {
-		m := newWaitingMesh(t, set, steer.Rank(set, world()))
+		m := newWaitingMesh(t, set, rank(set))
 		v := viewOf(t, set, "us-east unreachable, eu-west up, ap-south up")
 		for name, r := range v.Regions {
 			r.LastReport = 7
@@ -265,7 +265,7 @@ func TestARegionWaitsForAllServicesOfAGroup(t *testing.T) {
 	accounts.Rules = []zones.RuleConfig{{Networks: []string{"0.0.0.0/0", "::/0"}, Regions: [][]string{{"eu-west"}}}}
 	accounts.Regions[0].Addresses, accounts.Regions[1].Addresses = []string{"192.0.2.101"}, []string{"192.0.2.111"}
 	set := loadSet(t, manual("us-east", "eu-west"), accounts)
-	m := newWaitingMesh(t, set, steer.Rank(set, world()))
+	m := newWaitingMesh(t, set, rank(set))
 	for _, view := range []string{"us-east up 192.0.2.101=down, eu-west up", "us-east up, eu-west up"} {
 		if got := answer(m.see(t, view), dns.TypeA, client(amsterdam)); got != "eu-west 192.0.2.11" || m.given != 1 {
 			t.Errorf("%s: %s answers, and %d orders were given; want eu-west and 1", view, got, m.given)
@@ -277,7 +277,7 @@ func TestARegionWaitsForAllServicesOfAGroup(t *testing.T) {
 func TestARegionWaitsAfterItsDrain(t *testing.T) {
 	set := loadSet(t, manual("us-east", "eu-west"))
 	for _, order := range []string{"drain=1", "begun=10", "pin-down"} {
-		m := newWaitingMesh(t, set, steer.Rank(set, world()))
+		m := newWaitingMesh(t, set, rank(set))
 		for _, view := range []string{"us-east up " + order + ", eu-west up", "us-east up, eu-west up"} {
 			s := m.see(t, view)
 			if got := answer(s, dns.TypeA, client(amsterdam)); got != "eu-west 192.0.2.11" {
@@ -305,7 +305,7 @@ func TestServicesReturnTogetherAfterAWait(t *testing.T) {
 	set := loadSet(t, first, second)
 	v := viewOf(t, set, "us-east up, eu-west up")
 	v.Starts[view.StartKey("us-east", set.Services[1].Name)] = view.Start{}
-	s := steer.Build(steer.Input{Generation: 1, Rankings: steer.Rank(set, world()), View: v})
+	s := steer.Build(steer.Input{Generation: 1, Rankings: rank(set), View: v})
 	if got, want := answer(s, dns.TypeA, client(amsterdam)), "eu-west 192.0.2.11"; got != want {
 		t.Errorf("the service that never failed answers %s, want %s", got, want)
 	}

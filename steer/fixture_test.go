@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -221,7 +222,7 @@ func ends(set *zones.Set, region string, named map[string]view.Endpoint, others 
 
 func build(t testing.TB, set *zones.Set, beliefs string) *steer.Snapshot {
 	t.Helper()
-	return steer.Build(steer.Input{Generation: 1, Rankings: steer.Rank(set, world()), View: viewOf(t, set, beliefs)})
+	return steer.Build(steer.Input{Generation: 1, Rankings: rank(set), View: viewOf(t, set, beliefs)})
 }
 
 func client(a string) steer.Client {
@@ -235,3 +236,12 @@ const (
 	amsterdam = "193.0.6.139"
 	mumbai    = "117.192.0.1"
 )
+
+var lastRankings atomic.Pointer[steer.Rankings]
+
+// rank ranks the services of a set for the world. Most tests have the same regions, so it reuses the maps of the last call.
+func rank(set *zones.Set) *steer.Rankings {
+	r := steer.RankAfter(cmp.Or(lastRankings.Load(), &steer.Rankings{}), set, world())
+	lastRankings.Store(r)
+	return r
+}

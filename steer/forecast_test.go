@@ -40,7 +40,7 @@ func TestTrafficKey(t *testing.T) {
 		services[i].Name = string(rune('a' + i))
 	}
 	set := loadSet(t, services...)
-	ranked := steer.Rank(set, world())
+	ranked := rank(set)
 	s := steer.Build(steer.Input{Rankings: ranked, View: steer.Assume(set, steer.Assumption{Down: []string{"us-east"}})})
 	keys, forecasts := map[string]*steer.Forecast{}, 0
 	for _, svc := range set.Services {
@@ -64,7 +64,7 @@ func TestTrafficKey(t *testing.T) {
 func TestDistancesBeforeAndAfter(t *testing.T) {
 	snapshot := func(regions ...string) *steer.Snapshot {
 		set := loadSet(t, service("failover", regions...))
-		return steer.Build(steer.Input{Rankings: steer.Rank(set, world()), View: steer.Assume(set, steer.Assumption{})})
+		return steer.Build(steer.Input{Rankings: rank(set), View: steer.Assume(set, steer.Assumption{})})
 	}
 	compare := func(before, after *steer.Snapshot) []steer.Traffic {
 		svc := after.Set.Services[0]

@@ -91,7 +91,7 @@ func drawn(t *testing.T, rt *rapid.T) *steer.Rankings {
 	}
 	svc.MaxAutomaticRemoval = rapid.IntRange(1, 100).Draw(rt, "percent")
 	svc.MinActive = rapid.IntRange(1, len(names)).Draw(rt, "active")
-	return steer.Rank(loadSet(t, svc), world())
+	return rank(loadSet(t, svc))
 }
 
 // drawRegions draws a state for each region, in the syntax of view.
@@ -214,7 +214,7 @@ func TestAFreezeHidesNoFailure(t *testing.T) {
 	set := loadSet(t, service("nearest", "us-east", "eu-west"))
 	before := viewOf(t, set, "us-east up, eu-west up")
 	v := &view.View{Freeze: &health.Order{Kind: health.Freeze, By: "d1"}, Regions: view.Freeze(viewOf(t, set, "us-east down, eu-west up").Regions, before.Regions)}
-	s := steer.Build(steer.Input{Rankings: steer.Rank(set, world()), View: v})
+	s := steer.Build(steer.Input{Rankings: rank(set), View: v})
 	if got := answer(s, dns.TypeA, client(newJersey)); got != "us-east 192.0.2.1" {
 		t.Errorf("%s, want us-east", got)
 	}

@@ -34,7 +34,7 @@ func (n *news) tell(v *view.View) {
 func TestKeeper(t *testing.T) {
 	set := loadSet(t, service("nearest", "us-east", "eu-west"))
 	other := loadSet(t, service("nearest", "us-east", "eu-west", "ap-south"))
-	rankings := []*steer.Rankings{steer.Rank(set, world()), steer.Rank(other, world())}
+	rankings := []*steer.Rankings{rank(set), rank(other)}
 	const both, east = "us-east up, eu-west up", "us-east up, eu-west down"
 	synctest.Test(t, func(t *testing.T) {
 		mesh := &news{changed: make(chan struct{}, 1)}

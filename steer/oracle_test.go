@@ -54,7 +54,7 @@ func TestAnswersMatchAnOracle(t *testing.T) {
 			svc.Rules = append(svc.Rules, r)
 		}
 		set := loadSet(t, svc)
-		ranked := steer.Rank(set, world())
+		ranked := rank(set)
 		for range 5 {
 			o := oracle{&svc, map[string]bool{}, map[string]float64{}}
 			working := rng.IntN(3) // of four regions: 0 to 2

@@ -215,12 +215,12 @@ func TestProveFindsEachMistake(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			good := c.service()
-			if p := steer.Rank(loadFile(good), world()).Prove(load); len(p.Problems) > 0 {
+			if p := rank(loadFile(good)).Prove(load); len(p.Problems) > 0 {
 				t.Errorf("without the mistake: %+v", p.Problems)
 			}
 			bad := c.service()
 			c.mistake(&bad)
-			p := steer.Rank(loadFile(bad), world()).Prove(load)
+			p := rank(loadFile(bad)).Prove(load)
 			if !slices.ContainsFunc(p.Problems, func(p steer.Problem) bool {
 				return strings.Join(p.Lost, " ") == c.lost && strings.Contains(p.Text, c.text)
 			}) {
@@ -263,10 +263,10 @@ func TestProveFindsMistakesOfTwoServices(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			const load = 0.3 // in the first case, eu-mid gets 90 % from each of the other two regions
-			if p := steer.Rank(loadSet(t, c.www, c.good), world()).Prove(load); len(p.Problems) > 0 {
+			if p := rank(loadSet(t, c.www, c.good)).Prove(load); len(p.Problems) > 0 {
 				t.Errorf("without the mistake: %+v", p.Problems)
 			}
-			p := steer.Rank(loadSet(t, c.www, c.shop), world()).Prove(load)
+			p := rank(loadSet(t, c.www, c.shop)).Prove(load)
 			if len(p.Problems) != 1 || len(p.Problems[0].Services) != c.services || len(p.Problems[0].Lost) != 2 || !strings.Contains(p.Problems[0].Text, c.text) {
 				t.Errorf("want one problem: %s. Found: %+v", c.text, p.Problems)
 			}
@@ -279,13 +279,13 @@ func TestProveKnowsThatFullRegionsPassOnClients(t *testing.T) {
 	s := service("nearest", "us-east", "us-west", "eu-west")
 	s.Regions[1].Weight = new(20.0)
 	set := loadSet(t, s)
-	if p := steer.Rank(set, world()).Prove(0.1); len(p.Problems) == 0 {
+	if p := rank(set).Prove(0.1); len(p.Problems) == 0 {
 		t.Error("us-west keeps its clients, and no problem was found")
 	}
 	for i := range set.Regions {
 		set.Regions[i].PassesOn = true
 	}
-	p := steer.Rank(set, world()).Prove(0.1)
+	p := rank(set).Prove(0.1)
 	if len(p.Problems) > 0 {
 		t.Errorf("%+v", p.Problems)
 	}

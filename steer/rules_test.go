@@ -146,7 +146,7 @@ func TestADrainMovesOnlyTheClientsOfTheRegion(t *testing.T) {
 	regions, now := []string{"amsterdam", "paris", "zurich", "eu-mid", "us-east"}, time.Unix(1_800_000_000, 0)
 	for _, policy := range []string{"nearest", "failover", "weighted", "round-robin", "least-load"} {
 		set := loadSet(t, service(policy, regions...))
-		ranked, svc := steer.Rank(set, world()), set.Services[0]
+		ranked, svc := rank(set), set.Services[0]
 		crowds := ranked.Table.Crowds()
 		during := func(drained ...string) *steer.Snapshot {
 			return steer.Build(steer.Input{Rankings: ranked, View: steer.Assume(set, steer.Assumption{Drained: drained})})

@@ -34,7 +34,7 @@ func TestLoadsSettle(t *testing.T) {
 			for region, percent := range c.loads {
 				loads[region] = percent / 100
 			}
-			v := steer.Rank(set, world()).Assume(steer.Assumption{Down: c.down, Loads: loads})
+			v := rank(set).Assume(steer.Assumption{Down: c.down, Loads: loads})
 			if !slices.ContainsFunc(set.Regions, func(r zones.Region) bool { return v.Regions[r.Name].Overflow < 0.01 }) {
 				t.Error("all regions pass on clients, although one of them must take them")
 			}
@@ -57,7 +57,7 @@ func TestForecastsKnowLeastLoad(t *testing.T) {
 	for i := range set.Regions {
 		set.Regions[i].ReadsLoad = true
 	}
-	v := steer.Rank(set, world()).Assume(steer.Assumption{Loads: map[string]float64{"us-west": 0.25, "us-east": 0.75}})
+	v := rank(set).Assume(steer.Assumption{Loads: map[string]float64{"us-west": 0.25, "us-east": 0.75}})
 	// Both have the same capacity. pay brings 0.5 to us-east, and the other 0.5 are shared by what is free: 2 to 1.
 	for region, want := range map[string]float64{"us-west": 1. / 3, "us-east": 2. / 3} {
 		r := v.Regions[region]

@@ -36,7 +36,7 @@ func TestFailuresNeedNoSignature(t *testing.T) {
 		config.Answers = c.answers
 		signer := dnssec.NewSigner(key.DNSKEY.Hdr.Name, []*dnssec.Key{key}, time.Now(), nil)
 		set, random := loadSigned(t, places, signer, config), rand.New(rand.NewPCG(1, 2))
-		rankings := steer.Rank(set, world())
+		rankings := rank(set)
 		s := steer.Build(steer.Input{Rankings: rankings, View: viewOf(t, set, strings.Join(names, " up, ")+" up")})
 		made, several, alone := signer.Made(), 0, 0
 		for round := range 30 {

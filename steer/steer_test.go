@@ -124,7 +124,7 @@ func TestScopeIsAsWideAsTheAnswer(t *testing.T) {
 // bit wider would be wrong.
 func TestEveryAddressInAScopeHasTheAnswer(t *testing.T) {
 	set := loadSet(t, service("nearest", "us-east", "us-west", "eu-west", "eu-mid", "ap-south"))
-	ranked := steer.Rank(set, world())
+	ranked := rank(set)
 	rapid.Check(t, func(t *rapid.T) {
 		var beliefs []string
 		for _, r := range set.Regions {
@@ -260,7 +260,7 @@ func TestSharesFollowLiveCapacity(t *testing.T) {
 	}{{0, 300. / 500}, {300, 300. / 500}, {150, 150. / 350}, {450, 450. / 650}, {600, 600. / 800}, {6000, 600. / 800}} {
 		v := viewOf(t, set, "us-east up, eu-west up")
 		v.Regions["us-east"].Capacity = c.live
-		s := steer.Build(steer.Input{Generation: 1, Rankings: steer.Rank(set, world()), View: v})
+		s := steer.Build(steer.Input{Generation: 1, Rankings: rank(set), View: v})
 		count := 0
 		for i := range networks {
 			if strings.HasPrefix(answer(s, dns.TypeA, client(fmt.Sprintf("%d.%d.%d.9", 20+i>>12, i>>4&255, i&15<<4))), "us-east") {
@@ -303,7 +303,7 @@ func TestSeveralAnswersAreDistinctRegions(t *testing.T) {
 // The same inputs give the same answers. The previous snapshot makes no difference.
 func TestBuildIsPure(t *testing.T) {
 	set := loadSet(t, service("nearest", "us-east", "us-west", "eu-west", "eu-mid", "ap-south"))
-	ranked := steer.Rank(set, world())
+	ranked := rank(set)
 	rapid.Check(t, func(t *rapid.T) {
 		draw := func() string {
 			var beliefs []string

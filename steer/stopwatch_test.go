@@ -75,7 +75,7 @@ func TestTimeToLastWrongAnswer(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			set := loadSet(t, service("nearest", "us-east", "eu-west", "ap-south"))
-			rankings := []*steer.Rankings{steer.Rank(set, world()), steer.Rank(set, world())}
+			rankings := []*steer.Rankings{rank(set), rank(set)}
 			synctest.Test(t, func(t *testing.T) { measure(t, rankings, c.steps, c.want) })
 		})
 	}

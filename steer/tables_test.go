@@ -22,7 +22,7 @@ func TestCompareTables(t *testing.T) {
 	}
 	all := geo.Load(geo.Config{Overrides: "o.csv"}, dir, []geo.Site{steer.Site(set.Regions[0])}, nil, func(key string, value any, accepted string) { t.Error(key, value, accepted) })
 
-	ranked, svc := steer.Rank(set, world()), set.Services[1]
+	ranked, svc := rank(set), set.Services[1]
 	now := steer.Build(steer.Input{Rankings: ranked, View: steer.Assume(set, steer.Assumption{})})
 	answerer := func(c geo.Crowd) steer.Answerer { return now.Answerer(svc, c) }
 	want := 1.0

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -59,7 +61,7 @@ func snapshot(t *testing.T) (*steer.Snapshot, *view.View) {
 		"us-east": {Agents: []string{"agent"}, Endpoints: one("us-east", "192.0.2.10", view.Endpoint{State: health.Up})},
 		"eu-west": {Silent: true, Endpoints: one("eu-west", "192.0.2.20", view.Endpoint{State: health.Unreachable, Reason: "timeout, seen from us-east"})},
 	}}
-	return steer.Build(steer.Input{Generation: 7, Rankings: steer.Rank(set, world()), View: v}), v
+	return steer.Build(steer.Input{Generation: 7, Rankings: rank(set), View: v}), v
 }
 
 // oneView is a mesh with a fixed view. It keeps the orders that it gets.
@@ -138,4 +140,13 @@ func get(t *testing.T, url string) (int, string) {
 		t.Fatal(err)
 	}
 	return resp.StatusCode, string(b)
+}
+
+var lastRankings atomic.Pointer[steer.Rankings]
+
+// rank ranks the services of a set for the world. Most tests have the same regions, so it reuses the maps of the last call.
+func rank(set *zones.Set) *steer.Rankings {
+	r := steer.RankAfter(cmp.Or(lastRankings.Load(), &steer.Rankings{}), set, world())
+	lastRankings.Store(r)
+	return r
 }

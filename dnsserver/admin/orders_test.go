@@ -184,7 +184,7 @@ func TestDrainsAtTheSameTime(t *testing.T) {
 	set := *s.o.Snapshot().Set
 	set.Regions = append(slices.Clone(set.Regions), zones.Region{Name: "ap-south", Capacity: 100})
 	s.o.Snapshot = func() *steer.Snapshot {
-		return steer.Build(steer.Input{Rankings: steer.Rank(&set, world()), View: mesh.view})
+		return steer.Build(steer.Input{Rankings: rank(&set), View: mesh.view})
 	}
 	at, now := serve(t, s), time.Now()
 	drain := func(after, length time.Duration) string {

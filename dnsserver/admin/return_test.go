@@ -25,7 +25,7 @@ func TestReturn(t *testing.T) {
 		}
 	}
 	s.o.Snapshot = func() *steer.Snapshot {
-		return steer.Build(steer.Input{Generation: 8, Rankings: steer.Rank(&set, world()), View: mesh.view})
+		return steer.Build(steer.Input{Generation: 8, Rankings: rank(&set), View: mesh.view})
 	}
 	at := serve(t, s)
 	for _, c := range []struct {
@@ -79,7 +79,7 @@ func TestReturnOfOneService(t *testing.T) {
 	}
 	mesh.view.Regions["us-east"].Waits, mesh.view.Regions["us-east"].Endpoints = waits, up
 	s.o.Snapshot = func() *steer.Snapshot {
-		return steer.Build(steer.Input{Generation: 8, Rankings: steer.Rank(&set, world()), View: mesh.view})
+		return steer.Build(steer.Input{Generation: 8, Rankings: rank(&set), View: mesh.view})
 	}
 	at := serve(t, s)
 	for _, c := range []struct {
@@ -120,7 +120,7 @@ func TestOrdersThatNeedAReturn(t *testing.T) {
 	set.Services = []*zones.Service{&www}
 	www.Policy = zones.Failover
 	s.o.Snapshot = func() *steer.Snapshot {
-		return steer.Build(steer.Input{Generation: 8, Rankings: steer.Rank(&set, world()), View: mesh.view})
+		return steer.Build(steer.Input{Generation: 8, Rankings: rank(&set), View: mesh.view})
 	}
 	at, later := serve(t, s), time.Now().Add(time.Hour).UTC().Format(time.RFC3339)
 	for body, needs := range map[string]bool{

@@ -47,7 +47,7 @@ func TestZonesWithoutACopy(t *testing.T) {
 	} {
 		s, mesh := newServer(t, "")
 		set := zones.Load(dir, nil, c.zones, func(key string, value any, accepted string) { t.Errorf("%s: %s: %v: %s", name, key, value, accepted) })
-		built := steer.Build(steer.Input{Rankings: steer.Rank(set, world()), View: mesh.view})
+		built := steer.Build(steer.Input{Rankings: rank(set), View: mesh.view})
 		s.o.Snapshot = func() *steer.Snapshot { return built }
 		transferred := []dnsserver.TransferredZone{{Name: "failed.test.", Error: "primary 192.0.2.1:53: refused"}}
 		at := serve(t, s)
