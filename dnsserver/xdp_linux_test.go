@@ -17,7 +17,10 @@ import (
 
 // FuzzXDP sends the queries of FuzzAnswer through a network device. The sockets must give the same replies.
 func FuzzXDP(f *testing.F) {
-	pair, scene := lab.NewPair(f), build(f, services(), table())
+	pair := lab.NewPair(f)
+	pair.Client.Unname(f) // fuzzing kills its processes without cleanup
+	pair.Server.Unname(f)
+	scene := build(f, services(), table())
 	scene.Settings.rate = 0
 	var s *Server
 	var device *xdp.Device

@@ -18,8 +18,9 @@ import (
 
 // A Namespace is a separate network on this machine.
 type Namespace struct {
-	name string
-	work chan func() // executed by threads in the namespace
+	name    string
+	unnamed bool
+	work    chan func() // executed by threads in the namespace
 }
 
 // Threads is the number of simultaneous queries.
@@ -37,9 +38,7 @@ func AddNamespace(t testing.TB, name string) *Namespace {
 	}
 	t.Cleanup(func() {
 		close(n.work)
-		if out, err := exec.Command("ip", "netns", "del", n.name).CombinedOutput(); err != nil {
-			t.Errorf("ip netns del: %v\n%s", err, out)
-		}
+		n.Unname(t)
 	})
 	n.IP(t, "link set lo up")
 	entered := make(chan error, Threads)
@@ -58,6 +57,18 @@ func AddNamespace(t testing.TB, name string) *Namespace {
 		}
 	}
 	return n
+}
+
+// Unname removes the name of the namespace. Then it ends with the process, also if that is killed. IP, Go and Command no longer work.
+func (n *Namespace) Unname(t testing.TB) {
+	t.Helper()
+	if n.unnamed {
+		return
+	}
+	n.unnamed = true
+	if out, err := exec.Command("ip", "netns", "del", n.name).CombinedOutput(); err != nil {
+		t.Errorf("ip netns del: %v\n%s", err, out)
+	}
 }
 
 // IP runs the program ip to change the namespace.
