@@ -177,7 +177,7 @@ func rcodeIndex(rcode int) int {
 	return otherRcode
 }
 
-// tableOf returns the table for a set. To make it can take 50 ms, so Server.Expect does that before a worker needs it.
+// tableOf returns the table for a set. With many zones, it takes long to make one. So Server.Expect does that before a worker needs it.
 func (c *counters) tableOf(set *zones.Set) *counterTable {
 	if t := c.find(set); t != nil {
 		return t

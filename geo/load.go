@@ -84,7 +84,7 @@ func locationsOf(g *gazetteer) valueReader {
 	}
 }
 
-// noNetworks returns a partition without any network.
+// noNetworks returns an empty database.
 func noNetworks() *compiled { return &compiled{net4: &runs[uint32]{}, net6: &runs[uint64]{}} }
 
 // loadOverrides reads the overrides into a partition. They take precedence over the databases.

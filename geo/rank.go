@@ -256,7 +256,7 @@ func distance(a, b vector) float64 {
 	return 2 * earthKM * arcSine(min(half, 1))
 }
 
-// arcSine is math.Asin for 0 to 1, and five times as fast. A distance is less than a metre wrong (Abramowitz and Stegun, formula 4.4.46).
+// arcSine is math.Asin for 0 to 1, but faster. A distance is less than a metre wrong (Abramowitz and Stegun, formula 4.4.46).
 func arcSine(x float64) float64 {
 	const a0, a1, a2, a3, a4, a5, a6, a7 = 1.5707963050, -0.2145988016, 0.0889789874, -0.0501743046, 0.0308918810, -0.0170881256, 0.0066700901, -0.0012624911
 	return a0 - math.Sqrt(1-x)*(a0+x*(a1+x*(a2+x*(a3+x*(a4+x*(a5+x*(a6+x*a7)))))))

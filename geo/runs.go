@@ -34,7 +34,7 @@ type block[K key] struct {
 }
 
 const (
-	blockRuns             = 256 // to find a run takes less than 1 µs
+	blockRuns             = 256 // lookup reads at most so many
 	valueBits, factorBits = 24, 10
 	shortRun, longRun     = 5, 5 + 4 + 8 // bytes
 )

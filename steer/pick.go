@@ -73,7 +73,7 @@ func (s *Snapshot) Pick(svc *zones.Service, qtype uint16, c Client, now time.Tim
 	return p
 }
 
-// PickFor is Client, Pick and Client.Scope for a query: it sets p, and returns the scope. It takes half of their time, because it copies no large values.
+// PickFor is Client, Pick and Client.Scope for a query: it sets p, and returns the scope. It is faster than they are, because it copies no large values.
 func (s *Snapshot) PickFor(p *Pick, svc *zones.Service, qtype uint16, source netip.Addr, subnet netip.Prefix, now time.Time) (scope int) {
 	var c Client
 	s.setClient(&c, svc, source, subnet)
@@ -218,7 +218,7 @@ func uniform(network, seed uint64) float64 {
 	return (float64(int64(mix(network, seed)>>11)) + 0.5) * 0x1p-53
 }
 
-// mix returns a hash that is the same on every director. It is XXH64 of both numbers. The library needs three times as long, because it accepts any length.
+// mix returns a hash that is the same on every director. It is XXH64 of both numbers. It has two halves, so that highestHash computes the first one only once.
 func mix(network, seed uint64) uint64 { return endMix(beginMix(network), seed) }
 
 const prime1, prime2, prime3, prime4, prime5 = 11400714785074694791, 14029467366897019727, 1609587929392839161, 9650029242287828579, 2870177450012600261

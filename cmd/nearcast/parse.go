@@ -117,7 +117,7 @@ func decodeStrictly(o *mapstructure.DecoderConfig) {
 }
 
 // decodeZones decodes the list of zones. In a long list, most zones differ from the one before only by their name and their file. Then they take its other settings, which
-// is ten times as fast.
+// is much faster.
 func decodeZones(_, to reflect.Type, v any) (any, error) {
 	list, ok := v.([]any)
 	if !ok || to != reflect.TypeFor[[]Zone]() {

@@ -30,7 +30,7 @@ type stream struct {
 	right       int
 	wrong       int
 	firstWrong  []byte
-	given       int // queries that it no longer waits for
+	abandoned   int // queries that it no longer waits for
 	heard       time.Time
 	waits       []time.Duration
 	out         []byte
@@ -81,7 +81,7 @@ func (w *wire) run(t *testing.T, to netip.AddrPort, length time.Duration, stream
 			_ = unix.Nanosleep(&unix.Timespec{Nsec: 30_000}, nil) // the kernel adds 50 µs. A signal ends it sooner
 		}
 	}
-	for end := time.Now().Add(lateTime); time.Now().Before(end) && slices.ContainsFunc(streams, func(s *stream) bool { return !s.deaf && s.lost() > s.given }); {
+	for end := time.Now().Add(lateTime); time.Now().Before(end) && slices.ContainsFunc(streams, func(s *stream) bool { return !s.deaf && s.lost() > s.abandoned }); {
 		for _, s := range streams {
 			s.receive(end)
 		}
@@ -123,9 +123,9 @@ func (s *stream) due(since time.Duration, now time.Time) int {
 	case s.rate > 0:
 		return min(behind, 1)
 	case now.Sub(s.heard) > lateTime:
-		s.given, s.heard = s.lost(), now
+		s.abandoned, s.heard = s.lost(), now
 	}
-	return min(s.window-(s.lost()-s.given), batch)
+	return min(s.window-(s.lost()-s.abandoned), batch)
 }
 
 func (s *stream) send(t *testing.T, n int) {
